@@ -55,7 +55,7 @@ MODULES = (
     "broker/log/log_parts",
     "broker/log/log_reader",
     "broker/log/log_storage",
-    "broker/log/offset_gaps",
+    "broker/log/log_state",
     "broker/log/producers/open_transactions",
     "broker/log/partition_log",
     "broker/log/producers/producer_entry",

@@ -42,8 +42,3 @@ def read_small_file(file_system: FileSystem, path: str) -> bytes:
         if not is_damage(error):
             raise
         raise CorruptFileError(f"{path} cannot be read: {error.strerror}") from error
-
-
-def differs_slightly(one: bytes, other: bytes) -> bool:
-    """True if exactly one byte differs. Two random ids never do, so one of them is the other after damage."""
-    return len(one) == len(other) and sum(a != b for a, b in zip(one, other, strict=True)) == 1

@@ -38,8 +38,6 @@ CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
 DAMAGE_FILE: Final = "damaged-ranges"
 """Numbers of 8 bytes: a CRC of the rest, `producers_unknown_from`, `aborts_unknown`, and an offset in each range, with
 its bits inverted if the range `hides_timestamps`."""
-TRUNCATION_MARK_MS: Final = 1_000
-"""See `truncation_mark.py`."""
 _VERSION: Final = "0"
 _NUMBER: Final = "([0-9]{1,19})"
 _HEAD: Final = re.compile(f"{_VERSION}\n{_NUMBER}\n")
@@ -129,9 +127,7 @@ def decode_uuid(text: str) -> UUID:
 
 
 def write_topic_id(file_system: FileSystem, folder: str, topic_id: TopicId) -> None:
-    """Writes `partition.metadata`, once and before any other file. So if it is torn, the folder holds no records and
-    can be removed. The first flush of the log syncs it.
-    """
+    """Writes `partition.metadata` into a new folder. It does not wait for the disk."""
     descriptor = file_system.open(f"{folder}/{PARTITION_METADATA}", create=True)
     try:
         write_all(file_system, descriptor, _encode_topic_id(topic_id), 0)
@@ -140,10 +136,9 @@ def write_topic_id(file_system: FileSystem, folder: str, topic_id: TopicId) -> N
 
 
 def restore_topic_id(file_system: FileSystem, folder: str, topic_id: TopicId) -> None:
-    """Replaces a damaged `partition.metadata`. It carries the mark of a truncation, in case the old file did."""
+    """Replaces a damaged `partition.metadata`."""
     path = f"{folder}/{PARTITION_METADATA}"
     write_file_atomically(file_system, path, _encode_topic_id(topic_id))
-    file_system.set_modified(path, TRUNCATION_MARK_MS)
     file_system.sync_folder(folder)
 
 

@@ -44,7 +44,7 @@ def read_for_consumer(
         )
 
     data = read(offset)
-    if not log.offset_gaps.allowed:
+    if not log.state.has_gaps:
         return data  # only compaction makes such batches
     for _ in range(SKIPPED_READS_MAX):
         data = bytes(data)

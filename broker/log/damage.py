@@ -19,14 +19,15 @@ from typing import Final, NamedTuple
 from crc32c import crc32c
 
 from ...cluster.process.file_system import read_file, remove_if_present, write_file_atomically
-from ...proto.identifiers import Offset, TopicId
+from ...proto.identifiers import Offset
 from ...proto.records.batch import Buffer, batches
 from .checkpoints import DAMAGE_FILE
 from .epoch_cache import EpochCache
 from .errors import LogCorruptError, UnrepairableError
+from .log_state import LogState
 from .log_storage import LogStorage
-from .offset_gaps import OffsetGaps
-from .recovery.wrong_segment import LogKnowledge, begins_as_another, believable_bytes, set_file_aside
+from .recovery.segment_facts import compare, confirmed_bytes, has_other_first_batch, set_file_aside
+from .recovery.start_table import SegmentFacts, Summary, Verdict, decide
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
@@ -61,17 +62,15 @@ class LogDamage:
         storage: LogStorage,
         segments: SegmentList,
         epochs: EpochCache,
-        gaps: OffsetGaps,
+        state: LogState,
         bounds: Callable[[], tuple[Offset, Offset]],
-        topic_id: Callable[[], TopicId],
     ) -> None:
         """`bounds` returns the log start and the log end."""
         self._storage = storage
         self._segments = segments
         self._epochs = epochs
-        self._gaps = gaps
+        self._state = state
         self._bounds = bounds
-        self._topic_id = topic_id
         self.any = False  # checked at each read: if it is false, there is nothing
         self.producers_unknown_from: int | None = None
         self.aborts_unknown: tuple[int, int] | None = None
@@ -176,25 +175,29 @@ class LogDamage:
         :raises OSError: the disk failed.
         """
         if segment.has_lost_name():
-            if not begins_as_another(segment, self._gaps):
+            if not _begins_as_another(segment):
                 # A repair writes the file again in any case. Until then, the name may hold a copy that was put back.
                 if not any(each.segment == segment.base_offset for each in self.ranges):
                     self.file_differs(segment)
                 return
             segment.drop_file()
         status = self._storage.file_system.status(segment.path)
-        if status is not None and (kept := self._believable_bytes(segment, status.size)) < status.size:
-            set_file_aside(self._storage, segment, self._topic_id(), kept)
+        if status is not None and (kept := self._valid_bytes(segment, status.size)) < status.size:
+            set_file_aside(self._storage, segment, self._state.topic_id, kept)
             self.record(segment, [each for each in self.scan(segment).run() if isinstance(each, DamagedRange)])
 
-    def _believable_bytes(self, segment: Segment, size: int) -> int:
+    def _valid_bytes(self, segment: Segment, size: int) -> int:
+        """Returns how much of the file, which has `size` bytes now, may stay in the log."""
         summary = segment.summary
         is_explained = segment in self._differing or (bool(segment.damage) and size <= segment.size)
         # The summary of the last stop stays when the segment grows, and a roll cannot always write a new one.
         if summary is None or summary.size != segment.size or segment is self._segments.active or is_explained:
-            return 0 if begins_as_another(segment, self._gaps) else size
-        known = LogKnowledge(summary.end_offset, self._epochs, self._gaps.cleaned_by, is_summary_current=True)
-        return believable_bytes(self._storage.file_system, segment, size, summary, known)
+            return 0 if _begins_as_another(segment) else size
+        content = compare(segment, size, summary, is_compacted=self._state.cleaned_by > segment.base_offset)
+        verdict = decide(SegmentFacts(summary=Summary.CURRENT, content=content))
+        if verdict is Verdict.CUT:
+            return confirmed_bytes(self._storage, segment, size, summary)
+        return 0 if verdict is Verdict.SET_ASIDE else size
 
     def check_file(self, segment: Segment) -> bool:
         """Notices a file that was deleted, shortened or replaced, and then returns False. Reads nothing otherwise.
@@ -215,10 +218,10 @@ class LogDamage:
 
         :raises OSError: the disk failed.
         """
-        if begins_as_another(segment, self._gaps):
+        if _begins_as_another(segment):
             return True
         # An older version of a compacted segment may begin with the same batch.
-        return self._gaps.allowed and segment is not self._segments.active and not self.check_file(segment)
+        return self._state.has_gaps and segment is not self._segments.active and not self.check_file(segment)
 
     def scan(self, segment: Segment) -> SegmentScan:
         """Returns a scan of this segment as it is now. It records nothing."""
@@ -227,7 +230,7 @@ class LogDamage:
             segment.size,
             base_offset=segment.base_offset,
             end_offset=self.end_of(segment),
-            gaps=self._gaps.allowed,
+            gaps=self._state.has_gaps,
             epochs=self._epochs,
             indexed=segment.indexed_at,
         )
@@ -299,6 +302,21 @@ class LogDamage:
             self.lose_state(producers_from=begin)
             self.save()
             self.examine(max(suspect.first_offset, begin), suspect.end_position - suspect.position)
+
+    def check_rebuilt_aborts(self, snapshot_before: Callable[[int], int], base_offset: int) -> LogCorruptError | None:
+        """An index of aborted transactions is rebuilt from the headers since the last snapshot. This checks those
+        batches, and returns an error if any is damaged.
+        """
+        first = snapshot_before(base_offset)
+        for segment in self._segments.from_offset(first):
+            if segment.base_offset <= base_offset:
+                self.examine(segment.base_offset, segment.size)
+        end = self.end_of(self._segments.containing(base_offset))
+        if not any(first < each.end_offset and each.first_offset < end for each in self.ranges):
+            return None
+        self.lose_state(aborts=(base_offset, end))
+        self.save_if_possible()
+        return self.state_error(is_read=True)
 
     def state_was_rebuilt(self) -> None:
         """Notes that the state was rebuilt and is on disk, or that the log was emptied."""
@@ -375,6 +393,10 @@ class LogDamage:
             self.save()
         except OSError as error:
             logger.warning("damage_file_not_written path=%s error=%s", self._path, error)
+
+
+def _begins_as_another(segment: Segment) -> bool:
+    return segment.size > 0 and has_other_first_batch(segment, segment.first_batch)
 
 
 def _is_visible(damaged: DamagedRange, log_start_offset: int) -> bool:

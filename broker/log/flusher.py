@@ -16,11 +16,11 @@ from ...proto.identifiers import Offset
 from ...transport.shielding import shielded
 from .checkpoints import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from .errors import DescriptorsExhaustedError, lacks_descriptors
+from .log_state import LogState
 from .log_storage import LogStorage
 from .producers.aborted_transactions import AbortedTransactions
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
-from .truncation_mark import TruncationMark
 
 logger = logging.getLogger(__name__)
 
@@ -33,6 +33,7 @@ class Flusher:
         storage: LogStorage,
         segments: SegmentList,
         aborted: AbortedTransactions,
+        state: LogState,
         recovery_point: Offset,
         log_end_offset: Callable[[], Offset],
     ) -> None:
@@ -40,6 +41,7 @@ class Flusher:
         self._file_system = storage.file_system
         self._segments = segments
         self._aborted = aborted
+        self._state = state
         self._log_end_offset = log_end_offset
         self.recovery_point = recovery_point
         self._epochs_written = 0  # counts writes of the epoch checkpoint
@@ -49,11 +51,6 @@ class Flusher:
         self._pause: asyncio.Future[None] | None = None  # no flush begins until it is done
         # The lowest truncation since the last sync. The old tail may still be on disk.
         self._truncation: int | None = None
-        self._mark = TruncationMark(storage.file_system, storage.directory)
-
-    def relocate(self, directory: str) -> None:
-        """Goes on with a copy of the log's folder."""
-        self._mark.relocate(directory)
 
     @property
     def truncation_pending(self) -> bool:
@@ -104,7 +101,7 @@ class Flusher:
         def take_back() -> None:
             self.recovery_point, self._truncation = before
 
-        self._mark.set()
+        self._state.set_truncation_pending(True)
         self.recovery_point = min(self.recovery_point, Offset(offset))
         if self._truncation is None or offset < self._truncation:
             self._truncation = offset
@@ -197,7 +194,7 @@ class Flusher:
             self._running = None
         self._epochs_synced = max(self._epochs_synced, epochs_written)
         if self._truncation is None:
-            self._mark.clear()
+            self._state.set_truncation_pending(False)
         else:
             target = min(target, Offset(self._truncation))
         self.recovery_point = max(self.recovery_point, target)
@@ -260,16 +257,18 @@ class Flusher:
         self._sync_folders(self.epochs_unsynced)
         self._epochs_synced = self._epochs_written
         self._truncation = None
-        self._mark.clear()
+        self._state.set_truncation_pending(False)
         self.recovery_point = target
 
     def _sync_folders(self, epochs: bool) -> None:
-        """Syncs the names of the segments and, if asked, the epoch checkpoint. The first call also syncs the name of
-        the log's folder and the file with its topic id.
+        """Syncs the names of the segments, the state file and, if asked, the epoch checkpoint. The first call also
+        syncs the name of the log's folder and the file with its topic id.
         """
         directory = self._storage.directory
         if epochs:
             self._sync_epoch_checkpoint()
+        with suppress(FileNotFoundError):
+            self._state.sync(with_name=False)
         self._file_system.sync_folder(directory)
         if not self._own_name_synced:
             self._sync_if_present(PARTITION_METADATA)

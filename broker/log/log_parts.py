@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from ...proto.identifiers import Offset
 from ...proto.value import Value
 from .damage import FoundDamage
 from .epoch_cache import EpochCache
-from .leader_epochs import LeaderEpochs
-from .log_reader import LogReader
-from .offset_gaps import OffsetGaps
-from .old_segments import OldSegments
+from .log_state import LogState
 from .producers.aborted_transactions import AbortedTransactions
 from .producers.producer_snapshots import ProducerSnapshots
 from .producers.producer_state import ProducerStates
-from .segments.segment import Segment
 from .segments.segment_list import SegmentList
-from .start_mark import StartMark
 
 
 class AppendedBatch(Value):
@@ -42,7 +36,7 @@ class Shortening(NamedTuple):
 
 
 class LogParts(NamedTuple):
-    """The parts of a log that was loaded or created; recovery.py makes them."""
+    """The parts of a log that was loaded or created; `recovery/loader.py` makes them."""
 
     segments: SegmentList
     epoch_cache: EpochCache
@@ -52,19 +46,8 @@ class LogParts(NamedTuple):
     log_start_offset: Offset
     log_end_offset: Offset
     recovery_point: Offset
-    gaps: OffsetGaps
+    state: LogState
     shortening: Shortening | None = None
     epochs_owed: bool = False  # their checkpoint must be written before the next append
     epochs_unsynced: bool = False  # the last process may have written their checkpoint without a sync
-    start_mark: StartMark | None = None  # None: the log is new
     damage: FoundDamage = FoundDamage()
-
-
-class LogInternals(NamedTuple):
-    """The parts of an open log that a repair changes."""
-
-    reader: LogReader
-    old_segments: OldSegments
-    epochs: LeaderEpochs
-    snapshots: ProducerSnapshots
-    roll: Callable[[int, int], Segment]  # takes the base offset and the time

@@ -16,8 +16,8 @@ from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, Buffer, parse_header
 from .damage import DamagedRange, LogDamage
 from .epoch_cache import EpochCache
 from .errors import CorruptFileError, DamagedBatchError, LargeBatchError
+from .log_state import LogState
 from .log_storage import LogStorage
-from .offset_gaps import OffsetGaps
 from .segments.batch_run import Trimmed, trim_run
 from .segments.batch_time import FindFirst
 from .segments.segment import Segment
@@ -52,7 +52,7 @@ class LogReader:
         storage: LogStorage,
         segments: SegmentList,
         epoch_cache: EpochCache,
-        gaps: OffsetGaps,
+        state: LogState,
         damage: LogDamage,
     ) -> None:
         self._damage = damage
@@ -60,7 +60,7 @@ class LogReader:
         self._topic_partition = storage.topic_partition
         self._segments = segments
         self._epoch_cache = epoch_cache
-        self._gaps = gaps
+        self._state = state
         self._hints: dict[int, tuple[Segment, int]] = {}
         self._last_read: tuple[int, tuple[Segment, int] | None] = (-1, None)  # the offset, and its hint
         # Segments with recently used indexes, the latest last. True: used since the last `release_indexes`.
@@ -137,7 +137,7 @@ class LogReader:
                 log_end_offset=log_end_offset,
                 size_left=size_left,
                 epochs=self._epoch_cache,
-                gaps=self._gaps.allowed,
+                gaps=self._state.has_gaps,
             )
 
         trimmed = trim()
@@ -156,7 +156,7 @@ class LogReader:
             trimmed = trim()
         if trimmed.flaw and trimmed.end == trimmed.start:
             raise DamagedBatchError(trimmed.flaw)
-        if self._gaps.allowed and not is_examined and self._has_doubtful_offsets(segment, position, data, trimmed):
+        if self._state.has_gaps and not is_examined and self._has_doubtful_offsets(segment, position, data, trimmed):
             raise DamagedBatchError("a base offset is in doubt")
         if trimmed.end > trimmed.start:
             # Those who keep up with the end of the log must not pay for a further call of the system.
@@ -179,7 +179,7 @@ class LogReader:
             return end == segment.size
         following = parse_header(data)
         gap = following.base_offset - header.next_offset
-        return following.magic == MAGIC_V2 and (gap == 0 or (gap > 0 and self._gaps.allowed))
+        return following.magic == MAGIC_V2 and (gap == 0 or (gap > 0 and self._state.has_gaps))
 
     def _has_doubtful_offsets(self, segment: Segment, position: int, data: bytes, trimmed: Trimmed) -> bool:
         """In a compacted log, only the index and the next batch show that a base offset is too high."""
@@ -246,7 +246,7 @@ class LogReader:
         self._use_indexes(segment)
         span_bytes, index_error = 0, ""
         try:
-            found = segment.locate(offset, self._gaps)
+            found = segment.locate(offset, self._state.has_gaps)
             if found is not None and found[1] <= offset:
                 return found
         except CorruptFileError as error:
@@ -279,7 +279,7 @@ class LogReader:
     def rebuild_indexes(self, segment: Segment, reason: str, *, was_damaged: bool = True) -> None:
         """Makes both indexes again from the batches. :raises OSError: the disk failed."""
         logger.warning("log_index_rebuilt partition=%s path=%s error=%s", self._topic_partition, segment.path, reason)
-        segment.rebuild_indexes(self._gaps)
+        segment.rebuild_indexes(self._state.has_gaps)
         if was_damaged:
             self._storage.note_rebuilt(reason)
 

@@ -26,7 +26,7 @@ from ...proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
 from ...transport.shielding import to_the_end
 from .errors import CorruptFileError, DamagedBatchError
 from .partition_log import PartitionLog
-from .recovery.wrong_segment import set_file_aside
+from .recovery.segment_facts import set_file_aside
 from .repair_piece import Piece, epochs_with
 from .segments.descriptor_pool import DescriptorPool
 from .segments.segment import RELATIVE_OFFSET_MAX, Segment
@@ -46,7 +46,7 @@ class LogRepair:
 
     def __init__(self, log: PartitionLog) -> None:
         self._log = log
-        self._reader, self._old_segments, self._epochs, self._snapshots, self._roll = log.internals
+        self._reader, self._old_segments, self._epochs, self._snapshots, _ = log.internals
 
     async def apply(self, damaged: DamagedRange, piece: Piece, now_ms: int) -> bool:
         """Replaces the front of the range by the piece. Returns False if the log has changed since it was fetched."""
@@ -112,7 +112,7 @@ class LogRepair:
             try:
                 if not segment.has_lost_name():
                     continue
-                if not await asyncio.to_thread(log.lost_files.is_put_back, segment, gaps=log.offset_gaps.allowed):
+                if not await asyncio.to_thread(log.lost_files.is_put_back, segment, gaps=log.state.has_gaps):
                     log.damage.file_differs(segment)
                     await self.restore_file(segment, now_ms)
             except (OSError, KafkaStorageError) as error:
@@ -140,7 +140,7 @@ class LogRepair:
             log.log_start_offset = offset
             if segment is not None:
                 log.damage.record(segment, [DamagedRange(offset, base_offset, offset, 0, 0, "its segment is missing")])
-            log.start_mark.store(offset)
+            log.state.store_log_start(offset)
             if log.lower_checkpoints is not None:
                 log.lower_checkpoints(log)
         except OSError as error:
@@ -150,7 +150,8 @@ class LogRepair:
         if self._log.closed or self._log.failure is not None:
             return False
         self._log.lost_files.restore_folder()
-        self._log.small_files.check_compaction_files()  # they may have been deleted with the segments
+        if self._log.state.has_gaps:  # if the file was deleted with the segments, a start could take gaps for damage
+            self._log.state.verify()
         self._old_segments.settle()
         return True
 
@@ -163,7 +164,7 @@ class LogRepair:
     def _roll_past(self, segment: Segment, now_ms: int) -> None:
         if segment is self._log.segments.active:
             self._reader.load_indexes(segment)  # a roll writes them, and their files may be gone too
-            self._roll(self._log.log_end_offset, now_ms)
+            self._log.begin_segment(self._log.log_end_offset, now_ms)
 
     def _closed(self, piece: Piece) -> Piece:
         """A segment shows where it ends by its last batch, which a peer with other segments may have removed."""
@@ -190,25 +191,27 @@ class LogRepair:
         log.truncations += 1
         self._reader.forget_positions()
         log.segments.containing(damaged.segment).remove_summary()
+        if piece.is_compacted or log.state.has_gaps or not damaged.position:  # otherwise it gets its old bytes back
+            log.internals.summaries.next_generation()
         if piece.is_compacted:
             is_known = peer.cleaned_by > piece.next_offset
             epoch = LeaderEpoch(peer.cleaned_by_epoch) if is_known else None
-            log.will_be_cleaned_by(Offset(max(peer.cleaned_by, piece.next_offset)), epoch)
+            log.compaction.will_be_cleaned_by(Offset(max(peer.cleaned_by, piece.next_offset)), epoch)
         entries = epochs_with(piece, log.epoch_cache)
         if entries is not None:
             self._epochs.replace(entries)
-        compacted_to = max(log.cleaned_to, log.cleaned_by)
+        compacted_to = max(log.compaction.cleaned_to, log.state.cleaned_by)
         if piece.first_offset < compacted_to and len(piece.records) != damaged.end_position - damaged.position:
             # Records may be back that compaction had removed here. Aborted ones have no entry in an index any more.
             if any(header.is_transactional for _, header in batches(piece.records)):
                 log.damage.lose_state(aborts=(piece.first_offset, compacted_to))
                 log.damage.save()
-            if peer.cleaned_to < log.cleaned_to:
-                log.uncleaned_from(Offset(max(piece.first_offset, peer.cleaned_to)))
-            marks = log.removal_marks
+            if peer.cleaned_to < log.compaction.cleaned_to:
+                log.compaction.uncleaned_from(Offset(max(piece.first_offset, peer.cleaned_to)))
+            marks = log.state
             removed_below = min(peer.removed_below, piece.next_offset) if peer.removed_below > piece.first_offset else 0
             clean_below = min(marks.copied_clean_below, max(piece.first_offset, peer.cleaned_to))
-            marks.update(max(marks.removed_below, removed_below), clean_below)
+            marks.set_removal_marks(max(marks.removed_below, removed_below), clean_below)
 
     # -- the three ways
 
@@ -217,7 +220,7 @@ class LogRepair:
         size, room = len(piece.records), damaged.end_position - damaged.position
         # Replicas that were never compacted have the same bytes, so a part of the range has its old place too.
         is_part = piece.next_offset < damaged.end_offset
-        fits = size < room and not self._log.offset_gaps.allowed if is_part else size == room
+        fits = size < room and not self._log.state.has_gaps if is_part else size == room
         if not fits or damaged.reason == UNREADABLE or piece.first_offset < segment.base_offset:
             return False
         if not damaged.position:
@@ -298,7 +301,7 @@ class LogRepair:
         file_system, truncations = storage.file_system, log.truncations
         pool = DescriptorPool(1)  # the pool of the log belongs to the event loop
         new = Segment(file_system, pool, storage.directory, old.base_offset, log.config, now_ms, suffix=COPY_SUFFIX)
-        end_offset, gaps = log.damage.end_of(old), log.offset_gaps.allowed
+        end_offset, gaps = log.damage.end_of(old), log.state.has_gaps
         if not old.is_open and file_system.status(old.path) is None:
             old.create()
         source = old.pin()

@@ -9,10 +9,11 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from ...proto.identifiers import Offset, TopicId
+from ...proto.identifiers import Offset
 from ...proto.records.batch import HEADER_SIZE
 from .checkpoints import restore_topic_id
 from .damage import LogDamage
+from .log_state import LogState
 from .log_storage import LogStorage
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
@@ -30,13 +31,13 @@ class LostFiles:
         segments: SegmentList,
         damage: LogDamage,
         log_start_offset: Callable[[], Offset],
-        topic_id: Callable[[], TopicId],
+        state: LogState,
     ) -> None:
         self._storage = storage
         self._segments = segments
         self._damage = damage
         self._log_start_offset = log_start_offset
-        self._topic_id = topic_id
+        self._state = state
 
     def check(self) -> None:
         """Notices files that were deleted, shortened or replaced. Reads nothing but their sizes, unless one is wrong.
@@ -57,7 +58,8 @@ class LostFiles:
             return False
         file_system = storage.file_system
         file_system.make_folder(storage.directory)
-        restore_topic_id(file_system, storage.directory, self._topic_id())
+        restore_topic_id(file_system, storage.directory, self._state.topic_id)
+        self._state.store(self._state.stored)
         file_system.sync_folder(storage.directory.rpartition("/")[0])
         storage.note_rebuilt(f"{storage.directory} is missing", "memory")
         self.check()

@@ -1,7 +1,7 @@
 """One partition's log: append, read, truncate. All calls come from one thread. Reads and writes go to the page cache
 and do not wait for the disk.
 
-A log is a sequence of segments. It has no gaps unless it was compacted (`offset_gaps.py`). It knows nothing about
+A log is a sequence of segments. It has no gaps unless it was compacted (`log_state.py`). It knows nothing about
 leaders, followers or the high watermark: `replication/` decides who may append what. It holds the state that must stay
 in step with the batches: the epoch cache (rule 14), the producers' last sequence numbers (rule 17), and the open and
 aborted transactions. Only `flush` and `replace_segments` wait for the disk, in a thread (see `flusher.py` and
@@ -9,14 +9,14 @@ aborted transactions. Only `flush` and `replace_segments` wait for the disk, in 
 
     log_start_offset <= recovery_point <= log_end_offset, except that a truncation or a new log start may pass the
     recovery point
-    cleaned_to <= log_end_offset: compaction has processed everything below it (Kafka's cleaner checkpoint)
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import NoReturn
+from functools import partial
+from typing import NamedTuple, NoReturn
 
 from ...cluster.process.file_system import is_out_of_space
 from ...proto.errors import (
@@ -35,6 +35,8 @@ from ...proto.records.batch import (
     set_offset_and_epoch,
 )
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker, read_marker
+from .checkpoints import PARTITION_METADATA, restore_topic_id
+from .compaction.progress import CompactionProgress
 from .damage import LogDamage
 from .disk_gauge import DiskGauge
 from .epoch_cache import EpochEntry
@@ -44,106 +46,94 @@ from .follower_run import LogEnd, checked_headers
 from .leader_epochs import LeaderEpochs
 from .log_config import LogConfig
 from .log_parts import AppendedBatch as AppendedBatch  # re-exported for those who append
-from .log_parts import LogInternals, LogParts
+from .log_parts import LogParts
 from .log_reader import LogReader
 from .log_storage import LogStorage
 from .lost_files import LostFiles
-from .offset_gaps import OffsetGaps, lacks_records
 from .old_segments import OldSegments
-from .presumed_id import PresumedId
 from .producers.open_transactions import AbortedTransaction
-from .removal_marks import RemovalMarks
+from .producers.producer_snapshots import ProducerSnapshots
 from .segment_roller import SegmentRoller
+from .segments.batch_run import lacks_records
 from .segments.batch_time import FindFirst, first_record_at
 from .segments.segment import RELATIVE_OFFSET_MAX, Segment
-from .segments.segment_list import SegmentList
-from .small_files import SmallFiles
-from .start_mark import StartMark
+from .state_file import Doubt
+from .summaries import Summaries
 
 logger = logging.getLogger(__name__)
+
+
+class LogInternals(NamedTuple):
+    """The parts of an open log that only the modules in `broker/log` use."""
+
+    reader: LogReader
+    old_segments: OldSegments
+    epochs: LeaderEpochs
+    snapshots: ProducerSnapshots
+    summaries: Summaries
 
 
 class PartitionLog:
     """The log of one replica on this broker."""
 
-    def __init__(
-        self,
-        storage: LogStorage,
-        topic_id: TopicId,
-        config: LogConfig,
-        parts: LogParts,
-    ) -> None:
+    def __init__(self, storage: LogStorage, config: LogConfig, parts: LogParts) -> None:
+        segments, state = parts.segments, parts.state
         self.storage = storage
         self.topic_partition = storage.topic_partition
-        self.topic_id = topic_id
+        self.topic_id = state.topic_id
         self.config = config
-        self.disk = DiskGauge()  # the log manager sets that of its directory
-        self.is_moving = False  # to another log directory; compaction leaves it alone
+        self.log_start_offset = parts.log_start_offset
+        self.log_end_offset = parts.log_end_offset
+        self.truncations = 0  # lets work in other threads notice that the log was truncated meanwhile
+
+        self.segments = segments  # for reading only
+        self.state = state
         self.epoch_cache = parts.epoch_cache
         self.producer_states = parts.producer_states
         self.aborted = parts.aborted
-        self.log_start_offset = parts.log_start_offset
-        self.log_end_offset = parts.log_end_offset
-        self.start_mark = parts.start_mark or StartMark(storage.file_system, storage.directory)
-        self.applies_retention = True  # False on a follower: it deletes only segments below the log start (rule 36)
-        self.on_retention: Callable[[], None] | None = None  # called when retention has moved the log start
-        self.shortening = parts.shortening
-        self.is_cut = parts.shortening is not None
-        # The checkpointed high watermark, if the start found the log shorter than that; otherwise 0. The records from
-        # the log end up to it were committed, and only other replicas can have them (rule 40).
-        self.missing_up_to = Offset(0)
-        self.missing_epoch: EpochEntry | None = None  # the latest one that it had then
+        self.compaction = CompactionProgress(state, parts.epoch_cache, self._write_checkpoints)
         self.damage = LogDamage(
-            storage,
-            parts.segments,
-            parts.epoch_cache,
-            parts.gaps,
-            lambda: (self.log_start_offset, self.log_end_offset),
-            lambda: self.topic_id,
+            storage, segments, parts.epoch_cache, state, lambda: (self.log_start_offset, self.log_end_offset)
         )
-        self.lost_files = LostFiles(
-            storage, parts.segments, self.damage, lambda: self.log_start_offset, lambda: self.topic_id
-        )
-        storage.on_not_found = self.lost_files.notice
-        self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
-        self.truncations = 0  # lets work in other threads notice that the log was truncated meanwhile
-        self.cleaned_to = Offset(0)
-        # Compaction removed records because of later ones or markers. Those lie below `cleaned_by`; the last has this
-        # leader epoch. `cleaned_by` is past the log end while a follower still copies them, or if they were lost.
-        known = parts.gaps.cleaned_by_epoch is not None
-        self.cleaned_by = Offset(parts.gaps.cleaned_by if known else min(parts.gaps.cleaned_by, parts.log_end_offset))
-        self.cleaned_by_epoch = LeaderEpoch(parts.gaps.cleaned_by_epoch or 0)
-        self.removal_marks = RemovalMarks(storage.file_system, storage.directory)
-        if parts.gaps.allowed:
-            self.removal_marks.load(self.cleaned_by)
-        self.presumed_id = PresumedId(storage.file_system, storage.directory)
-        self.uncleanable: str | None = None  # why compaction skips this log until the next start
-        # Writes what a restart must know about this log. Blocks.
-        self.checkpoint_now: Callable[[PartitionLog], None] | None = None
-        # Lowers the recovery point and the log start on disk to those of this log, if they are past them. Blocks.
-        self.lower_checkpoints: Callable[[PartitionLog], None] | None = None
-        self.on_flush_wanted: Callable[[PartitionLog], None] | None = None
-        self._segments = parts.segments
-        self._gaps = parts.gaps
-        self._reader = LogReader(storage, parts.segments, parts.epoch_cache, parts.gaps, self.damage)
-        self._snapshots = parts.snapshots
-        self._snapshots.on_damage = self.damage.missed_by_replay
-        self._old_segments = OldSegments(storage, parts.segments, self._reader, parts.snapshots, parts.aborted)
-        self._roller = SegmentRoller(storage, parts.segments, parts.snapshots)
+        self.lost_files = LostFiles(storage, segments, self.damage, lambda: self.log_start_offset, state)
         self._flusher = Flusher(
-            storage, parts.segments, parts.aborted, parts.recovery_point, lambda: self.log_end_offset
+            storage, segments, parts.aborted, state, parts.recovery_point, lambda: self.log_end_offset
         )
         if parts.epochs_unsynced:
             self._flusher.epochs_written(synced=False)
+        self._reader = LogReader(storage, segments, parts.epoch_cache, state, self.damage)
         self._epochs = LeaderEpochs(parts.epoch_cache, storage, self._flusher, is_owed=parts.epochs_owed)
-        self.small_files = SmallFiles(
-            storage, topic_id, parts, self.damage, self._reader, self._epochs, self.removal_marks
-        )
+        self._snapshots = parts.snapshots
+        self._summaries = Summaries(storage, parts, self.damage)
+        self._old_segments = OldSegments(storage, segments, self._reader, parts.snapshots, parts.aborted)
+        self._roller = SegmentRoller(storage, segments, parts.snapshots)
+        storage.on_not_found = self.lost_files.notice
+        parts.snapshots.on_damage = self.damage.missed_by_replay
+        parts.aborted.check_rebuilt = partial(self.damage.check_rebuilt_aborts, parts.snapshots.latest_up_to)
+
+        # What the start has found. The records from the log end up to `missing_up_to` were committed, and only other
+        # replicas can have them (rule 40). It is 0 if none are missing.
+        self.shortening = parts.shortening
+        self.missing_up_to = Offset(0)
+        self.missing_epoch: EpochEntry | None = None  # the latest leader epoch that the log had then
+
+        # Replication sets these.
+        self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
+        self.applies_retention = True  # False on a follower: it deletes only segments below the log start (rule 36)
+        self.on_retention: Callable[[], None] | None = None  # called when retention has moved the log start
+
+        # The log directory sets these.
+        self.disk = DiskGauge()
+        self.is_moving = False  # to another log directory; compaction leaves it alone
+        self.checkpoint_now: Callable[[PartitionLog], None] | None = None  # writes the checkpoints; blocks
+        # Lowers the recovery point and the log start on disk to those of this log, if they are past them. Blocks.
+        self.lower_checkpoints: Callable[[PartitionLog], None] | None = None
+        self.on_flush_wanted: Callable[[PartitionLog], None] | None = None
+
         self._flush_at = self._next_flush_offset()
         # Steps that failed with the disk and must be repeated, though the log in memory looks as if they were done.
         self._owes_log_start = False  # write the log start to a checkpoint
         self._owes_removal = False  # sync the folder after all segments were removed
-        self._owes_cleaned_to = False  # write a lower `cleaned_to` to a checkpoint
 
     def __repr__(self) -> str:
         return f"PartitionLog({self.topic_partition}, {self.log_start_offset}..{self.log_end_offset})"
@@ -166,7 +156,7 @@ class PartitionLog:
     @property
     def size_bytes(self) -> int:
         """Bytes of all segments."""
-        return self._segments.size_bytes
+        return self.segments.size_bytes
 
     @property
     def recovery_point(self) -> Offset:
@@ -174,29 +164,19 @@ class PartitionLog:
         return min(self._flusher.recovery_point, self.log_end_offset)
 
     @property
-    def offset_gaps(self) -> OffsetGaps:
-        """Whether there may be gaps in the offsets."""
-        return self._gaps
-
-    @property
     def clean_below(self) -> int:
         """The log has no record that a tombstone below this offset deletes, or a marker below it aborts (rule 41)."""
-        copied = 0 if self.presumed_id.has_old_segments else min(self.removal_marks.copied_clean_below, self.cleaned_by)
-        return max(self.cleaned_to, copied, self.log_start_offset)
-
-    @property
-    def segments(self) -> SegmentList:
-        """For reading only."""
-        return self._segments
+        state = self.state
+        copied = 0 if state.has_old_segments else min(state.copied_clean_below, state.cleaned_by)
+        return max(self.compaction.cleaned_to, copied, self.log_start_offset)
 
     @property
     def internals(self) -> LogInternals:
-        """For `LogRepair` alone."""
-        return LogInternals(self._reader, self._old_segments, self._epochs, self._snapshots, self._roll)
+        return LogInternals(self._reader, self._old_segments, self._epochs, self._snapshots, self._summaries)
 
     @property
     def segment_count(self) -> int:
-        return len(self._segments)
+        return len(self.segments)
 
     # -- append
 
@@ -250,14 +230,14 @@ class PartitionLog:
         set_offset_and_epoch(batch, base_offset, leader_epoch)
         if self.storage.failure is not None:
             raise self.storage.failed()
-        segment = self._segments.active
+        segment = self.segments.active
         try:
             if segment.indexes_unloaded:
                 self._reader.load_indexes(segment)
             if leader_epoch != self._epochs.latest:
                 self._epochs.assign(leader_epoch, base_offset)
             if segment.must_roll(size, max_timestamp, last_offset, now_ms, self.config):
-                segment = self._roll(base_offset, now_ms)
+                segment = self.begin_segment(base_offset, now_ms)
             segment.append(batch, size)
             segment.note(segment.size, size, last_offset, max_timestamp)
         except (OSError, CorruptFileError) as error:
@@ -292,7 +272,7 @@ class PartitionLog:
     def _record_marker(self, header: RecordBatchHeader, offset: int, batch: Buffer) -> None:
         aborted = self.producer_states.record_marker(header, offset, read_marker(batch, header))
         if aborted is not None:
-            self.aborted.add(self._segments.active.base_offset, aborted)
+            self.aborted.add(self.segments.active.base_offset, aborted)
 
     def append_as_follower(
         self,
@@ -322,7 +302,7 @@ class PartitionLog:
             raise self.storage.failed()
         epoch = self.epoch_cache.epoch_for_offset(self.log_end_offset - 1) or 0
         try:
-            is_empty = self._segments.is_empty or self.log_start_offset == self.log_end_offset
+            is_empty = self.segments.is_empty or self.log_start_offset == self.log_end_offset
             end_of_log = LogEnd(self.log_end_offset, epoch, is_empty)
             headers, has_gap = checked_headers(records, end_of_log, gaps=gaps)
         except CorruptRecordError as error:
@@ -337,17 +317,17 @@ class PartitionLog:
         begin = end = 0
         run: list[RecordBatchHeader] = []
         try:
-            if self._segments.active.indexes_unloaded:
-                self._reader.load_indexes(self._segments.active)
+            if self.segments.active.indexes_unloaded:
+                self._reader.load_indexes(self.segments.active)
             if has_gap or (gaps and any(map(lacks_records, headers))):
                 self.producer_states.batch_missing()
                 last = headers[-1]
                 if cleaned_by <= last.next_offset or cleaned_by_epoch is None:
                     cleaned_by_epoch = LeaderEpoch(last.partition_leader_epoch)
-                self.will_be_cleaned_by(Offset(max(cleaned_by, last.next_offset)), cleaned_by_epoch)
+                self.compaction.will_be_cleaned_by(Offset(max(cleaned_by, last.next_offset)), cleaned_by_epoch)
             for header in headers:
                 size, pending = header.size_bytes, end - begin
-                segment = self._segments.active
+                segment = self.segments.active
                 new_epoch = header.partition_leader_epoch != self._epochs.latest
                 if new_epoch or segment.must_roll(
                     size, header.max_timestamp, header.last_offset, now_ms, self.config, pending=pending
@@ -360,7 +340,7 @@ class PartitionLog:
                         # A segment begins where the previous one ends, unless its relative offsets do not reach far
                         # enough.
                         far = header.last_offset - self.log_end_offset > RELATIVE_OFFSET_MAX
-                        self._roll(header.base_offset if far else self.log_end_offset, now_ms)
+                        self.begin_segment(header.base_offset if far else self.log_end_offset, now_ms)
                 run.append(header)
                 end += size
             self._append_run(view[begin:end], run)
@@ -375,7 +355,7 @@ class PartitionLog:
     def _append_run(self, data: memoryview, run: list[RecordBatchHeader]) -> None:
         if not run:
             return
-        segment = self._segments.active
+        segment = self.segments.active
         segment.append(data, len(data))
         begin = segment.size
         for header in run:
@@ -395,13 +375,13 @@ class PartitionLog:
         snapshots = self._snapshots
         snapshots.due_in -= size + batches * snapshots.batch_weight
         if snapshots.due_in <= 0:
-            snapshots.write_within(self.producer_states, self._segments.active.base_offset)
+            snapshots.write_within(self.producer_states, self.segments.active.base_offset)
         if log_end_offset >= self._flush_at:
             self._want_flush()
 
     def _append_failed(self, error: OSError | CorruptFileError) -> NoReturn:
         """Rule 27: removes a half-written batch. The caller gives up the leadership."""
-        segment = self._segments.active
+        segment = self.segments.active
         logger.error("log_append_failed partition=%s path=%s error=%s", self.topic_partition, segment.path, error)
         if isinstance(error, CorruptFileError):
             self.storage.fail(f"an index was damaged after it had been checked: {error}")  # recovery rebuilds it
@@ -415,26 +395,26 @@ class PartitionLog:
 
     def roll(self, now_ms: int) -> None:
         """Begins a new segment now, unless the active one is empty. :raises KafkaStorageError: the disk failed."""
-        if self._segments.active.size:
+        if self.segments.active.size:
             try:
-                self._reader.load_indexes(self._segments.active)
-                self._roll(self.log_end_offset, now_ms)
+                self._reader.load_indexes(self.segments.active)
+                self.begin_segment(self.log_end_offset, now_ms)
             except (OSError, CorruptFileError) as error:
                 raise self.storage.error("cannot begin a new segment", error) from error
 
-    def _roll(self, base_offset: int, now_ms: int, *, to_delete: bool = False) -> Segment:
+    def begin_segment(self, base_offset: int, now_ms: int, *, to_delete: bool = False) -> Segment:
         """Begins a new segment. `to_delete`: the old one is deleted next. :raises OSError: the disk failed; the old
         segment stays active.
         """
         self.lost_files.restore_folder()
-        if len(self._segments) == 1 and self._flusher.recovery_point <= self._segments.base_offset and not to_delete:
+        if len(self.segments) == 1 and self._flusher.recovery_point <= self.segments.base_offset and not to_delete:
             # After a power cut, recovery notices a missing segment by the gap it leaves. The first one leaves none.
             storage = self.storage
             storage.pool.with_descriptor_retry(lambda: storage.file_system.sync_folder(storage.directory))
-        old = self._segments.active
+        old = self.segments.active
         segment = self._roller.roll(self.producer_states, base_offset, self.config, now_ms, to_delete=to_delete)
         if not to_delete:
-            self.small_files.summarize(old)
+            self._summaries.write(old)
         self._want_flush()
         return segment
 
@@ -545,52 +525,7 @@ class PartitionLog:
         except OSError as error:
             raise self.storage.error("look-up by timestamp failed", error) from error
 
-    def check_indexes(self, segment: Segment, *, is_wrong: bool) -> None:
-        """For the scrub, which has compared the offset index with the batches. Checks the other small files of the
-        segment too (rule 40).
-
-        :raises OSError: the disk failed.
-        """
-        if is_wrong:
-            self._reader.rebuild_indexes(segment, f"{segment.offset_index.path} does not fit the batches")
-            segment.maybe_write_indexes(final=segment is not self._segments.active)
-        self.small_files.check(segment)
-        if segment is not self._segments.active and not self._reader.is_reading(segment):
-            segment.unload_indexes()
-
-    def is_being_read(self, segment: Segment) -> bool:
-        """True if a consumer or a follower has read this segment lately."""
-        return self._reader.is_reading(segment)
-
-    def release_indexes(self) -> None:
-        """Frees the memory of indexes that were not used since the last call. Call it every few minutes."""
-        self._reader.release_indexes()
-
     # -- truncate and delete
-
-    def will_be_cleaned_by(self, offset: Offset, epoch_of_last: LeaderEpoch | None = None) -> None:
-        """From now on records may be missing because later ones, below `offset`, replaced them. This is on disk when
-        the method returns, because the checkpoint of a killed process shows less than it had compacted. `epoch_of_last`
-        is the leader epoch of the last of the later records, if they are not all here yet. Blocks.
-
-        :raises OSError: the disk failed.
-        """
-        offset = max(self.cleaned_to, offset)
-        epoch = epoch_of_last if epoch_of_last is not None else self.epoch_cache.epoch_for_offset(offset - 1)
-        epoch = LeaderEpoch(0) if epoch is None else epoch
-        self.removal_marks.store()
-        self._gaps.allow(offset, epoch)
-        if offset > self.cleaned_by:
-            self.cleaned_by = offset
-            self.cleaned_by_epoch = epoch
-
-    def is_complete_below(self, offset: Offset) -> bool:
-        """False if records below `offset` may be missing because records at or after it replaced them.
-
-        False does not mean that any is missing. A follower does not know the exact offset: it takes the end of the
-        chunk in which it finds a gap, and the last records of that need not be committed.
-        """
-        return offset >= max(self.cleaned_to, self.cleaned_by)
 
     def truncate_to(self, offset: Offset) -> None:
         """Removes everything from `offset` on, including the whole batch that holds it. The epoch cache is truncated in
@@ -598,13 +533,13 @@ class PartitionLog:
 
         :raises KafkaStorageError: the disk failed. If the files were being changed, the log must be opened again.
         """
-        self.storage.check_descriptors(self._segments.active.path)
+        self.storage.check_descriptors(self.segments.active.path)
         try:
             self.lost_files.restore_folder()
             self._old_segments.settle()
             if offset >= self.log_end_offset:
                 self._epochs.truncate_from_end(self.log_end_offset)
-            elif offset < self._segments.base_offset:
+            elif offset < self.segments.base_offset:
                 self._restart_at(offset)
             else:
                 self._truncate_to(offset)
@@ -616,7 +551,7 @@ class PartitionLog:
         self._reader.forget_positions()
         segment, position, base_offset = self._reader.locate_cut(offset)
         end_offset = Offset(base_offset)
-        if self._gaps.allowed and self.damage.at(base_offset - 1) is None:
+        if self.state.has_gaps and self.damage.at(base_offset - 1) is None:
             # Use the end of the last remaining batch, as a restart would; but never go below the log start for that.
             end_offset = Offset(max(segment.end_before(position, base_offset), min(self.log_start_offset, offset)))
         synced_to, log_start_offset = self._flusher.recovery_point, self.log_start_offset
@@ -632,7 +567,10 @@ class PartitionLog:
                 raise self.storage.error("cannot lower the checkpoints", error) from error
             finally:
                 self.log_start_offset = log_start_offset
-        self._segments.discard_after(segment, self._old_segments.deleted_files)
+        if not position or segment is not self.segments.active or self.state.has_gaps:
+            # Otherwise an old summary could differ only in its size, which contradicts nothing.
+            self._summaries.next_generation(self.segments.from_offset(segment.base_offset))
+        self.segments.discard_after(segment, self._old_segments.deleted_files)
         segment.cut_at(position, base_offset)
         self.truncations += 1
         self.log_end_offset = end_offset
@@ -640,26 +578,21 @@ class PartitionLog:
         self._epochs.truncate_from_end(end_offset)
         self.damage.truncated_to(end_offset)
         self.aborted.truncate_to(end_offset)
-        self.producer_states = self._snapshots.state_at(self._segments, end_offset, end_offset, self.aborted.add)
+        self.producer_states = self._snapshots.state_at(self.segments, end_offset, end_offset, self.aborted.add)
         self._flush_at = self._next_flush_offset()
-        self.uncleaned_from(end_offset)
-        self.removal_marks.limit_to(end_offset)
+        self.compaction.uncleaned_from(end_offset)
+        self.state.limit_removal_marks(end_offset)
         if segment.damage and segment.damage[-1].end_offset == end_offset:
-            self._roll(end_offset, 0)  # the name of the next segment tells a restart where the range ends
+            self.begin_segment(end_offset, 0)  # the name of the next segment tells a restart where the range ends
         logger.info("log_truncated partition=%s epoch=%s end=%d", self.topic_partition, self._epochs.latest, end_offset)
 
     def _lower_checkpoints(self) -> None:
         if self.lower_checkpoints is not None:
             self.lower_checkpoints(self)
 
-    def uncleaned_from(self, offset: Offset) -> None:
-        """Has compaction process the log again from `offset` on. Blocks. :raises OSError: the disk failed."""
-        if offset < self.cleaned_to:
-            self.cleaned_to = offset
-            self._owes_cleaned_to = True
-        if self._owes_cleaned_to and self.checkpoint_now is not None:
+    def _write_checkpoints(self) -> None:
+        if self.checkpoint_now is not None:
             self.checkpoint_now(self)
-            self._owes_cleaned_to = False
 
     def truncate_fully_and_start_at(self, offset: Offset) -> None:
         """Empties the log; the next batch gets `offset`. A log that had failed can be used again.
@@ -668,12 +601,12 @@ class PartitionLog:
         """
         if self.storage.is_offline:
             raise self.storage.failed()
-        self.storage.check_descriptors(self._segments.active.path)
+        self.storage.check_descriptors(self.segments.active.path)
         try:
             self.lost_files.restore_folder()
             self._old_segments.settle()
             self._restart_at(offset)
-            self.uncleanable = None
+            self.compaction.uncleanable = None
             self.storage.failure = None  # everything in doubt was removed
         except OSError as error:
             self.storage.fail(f"restarting the log at offset {offset} failed: {error}")
@@ -684,10 +617,10 @@ class PartitionLog:
     def _restart_at(self, offset: Offset) -> None:
         self._reader.forget_positions()
         # An empty segment that begins later counts too: if it reappeared, records below it would never be copied.
-        holds_data = self._segments.size_bytes > 0 or self._segments.base_offset > offset
+        holds_data = self.segments.size_bytes > 0 or self.segments.base_offset > offset
         self._owes_removal = self._owes_removal or holds_data or self._flusher.truncation_pending
-        if offset > self._segments.base_offset:  # otherwise a start would take what is below for a missing segment
-            self.start_mark.store(offset)
+        if offset > self.segments.base_offset:  # otherwise a start would take what is below for a missing segment
+            self.state.store_log_start(offset)
         self._flusher.truncated_to(offset)
         self.truncations += 1
         self.log_start_offset = self.log_end_offset = offset
@@ -697,23 +630,20 @@ class PartitionLog:
             if not is_out_of_space(error):
                 raise
             logger.info("checkpoints_left_for_later partition=%s error=%s", self.topic_partition, error)
-        self._segments.replace_all(self._roller.new_segment(offset, self.config, 0), self._old_segments.deleted_files)
+        self.segments.replace_all(self._roller.new_segment(offset, self.config, 0), self._old_segments.deleted_files)
         self._snapshots.remove_all()
         self.aborted.truncate_to(0)
         if self._owes_removal:  # otherwise a power cut could restore the old segments beside the new ones
             self.storage.file_system.sync_folder(self.directory)
             self._owes_removal = False
-        self.start_mark.store(offset)
+        self.state.store_log_start(offset)
         self._lower_checkpoints()  # a full disk has space now; this must succeed before anything is copied
         self.producer_states.clear(offset)
         self._epochs.clear()
         self.damage.state_was_rebuilt()
-        self._gaps.log_was_emptied()
-        self.removal_marks.limit_to(0)
-        self.presumed_id.clear()
-        self.cleaned_by = Offset(0)
+        self.state.log_was_emptied()
         self._flush_at = self._next_flush_offset()
-        self.uncleaned_from(Offset(0))
+        self.compaction.uncleaned_from(Offset(0))
         logger.info("log_restarted partition=%s start_offset=%d", self.topic_partition, offset)
 
     def advance_log_start_to(self, offset: Offset, *, at_once: bool = False) -> bool:
@@ -729,11 +659,12 @@ class PartitionLog:
         if moves:
             self.log_start_offset = offset
             self._epochs.truncate_from_start(offset)
-        self.start_mark.explain(offset, self.log_start_offset)
+        self.state.explain(offset, self.log_start_offset)
         if at_once and (moves or self._owes_log_start) and self.checkpoint_now is not None:
             self._owes_log_start = True  # until it is written, even if only a later call succeeds
             try:
                 self.checkpoint_now(self)
+                self.state.store_log_start(self.log_start_offset)
             except OSError as error:
                 raise self.storage.error("cannot write a checkpoint", error) from error
             self._owes_log_start = False
@@ -764,14 +695,14 @@ class PartitionLog:
         )
 
     def _pass_segments(self, count: int, now_ms: int | None) -> None:
-        end = self._segments.ends(self.log_end_offset)[count - 1]
+        end = self.segments.ends(self.log_end_offset)[count - 1]
         if end > self.log_start_offset:
             is_for_size = self._old_segments.are_too_much(count, self.config)
-            self.start_mark.due_ms = 0 if is_for_size or now_ms is None else max(self.start_mark.due_ms, now_ms)
+            self.state.due_ms = 0 if is_for_size or now_ms is None else max(self.state.due_ms, now_ms)
             self.advance_log_start_to(end)
             if self.on_retention is not None:
                 self.on_retention()
-        self.start_mark.write(self.log_start_offset)
+        self.state.write_log_start(self.log_start_offset)
 
     def delete_old_segments(self, now_ms: int, high_watermark: Offset) -> int:
         """Applies retention and returns the number of deleted segments. Their files are only renamed, see
@@ -785,11 +716,11 @@ class PartitionLog:
             count = self._count_deletable(now_ms, high_watermark)
             if not count:
                 return 0
-            self.storage.check_descriptors(self._segments.active.path)
-            if count == len(self._segments):
-                self._roll(self.log_end_offset, now_ms, to_delete=True)
+            self.storage.check_descriptors(self.segments.active.path)
+            if count == len(self.segments):
+                self.begin_segment(self.log_end_offset, now_ms, to_delete=True)
             self._pass_segments(count, now_ms)
-            self.start_mark.sync()
+            self.state.store_log_start(self.log_start_offset)
             self._old_segments.drop(count)
         except (OSError, CorruptFileError) as error:
             raise self.storage.error("deleting old segments failed", error) from error
@@ -807,7 +738,7 @@ class PartitionLog:
         Returns False if the log has changed so that `new` no longer fits, or is no longer compacted. The caller then
         removes the files of `new`.
 
-        :raises KafkaStorageError: the disk failed; see `OldSegments.replace`.
+        :raises KafkaStorageError, OSError: the disk failed; see `OldSegments.replace`.
         """
         if self.closed or self.failure is not None or truncations != self.truncations or not self.config.compacted:
             return False
@@ -815,8 +746,9 @@ class PartitionLog:
             return False
         new.adopt(self.storage.pool)
         is_replaced = await self._old_segments.replace(old, new)
-        if is_replaced and not self.closed and not new.removed and new is not self._segments.active:
-            self.small_files.summarize(new)
+        if is_replaced and not self.closed:
+            self._summaries.next_generation()
+            self._summaries.write_missing()
         return is_replaced
 
     def take_deleted_files(self) -> list[str]:
@@ -824,14 +756,20 @@ class PartitionLog:
         return self._old_segments.take_deleted_files() + self._snapshots.take_deleted_files()
 
     def restore_topic_id(self, topic_id: TopicId, *, is_presumed: bool = False) -> None:
-        """Corrects an id that was read from a damaged file, or was lost. :raises KafkaStorageError: the disk failed."""
+        """Gives the log the id that the cluster's metadata have. :raises KafkaStorageError: the disk failed."""
+        storage, stored = self.storage, self.state.stored
+        doubt = max(stored.doubt, Doubt.PRESUMED_ID) if is_presumed else stored.doubt
         try:
-            if is_presumed:
-                self.presumed_id.set()
-            self.small_files.restore_topic_id(topic_id)
+            for segment in self.segments:  # with the old id, a start would take them for another topic's
+                segment.remove_summary()
+            storage.file_system.sync_folder(storage.directory)
+            self.state.store(stored._replace(topic_id=topic_id, doubt=doubt))
+            restore_topic_id(storage.file_system, storage.directory, topic_id)
         except OSError as error:
-            raise self.storage.error("cannot write the topic id", error) from error
+            raise storage.error("cannot write the topic id", error) from error
         self.topic_id = topic_id
+        self._summaries.write_missing()
+        storage.note_rebuilt(f"{storage.directory}/{PARTITION_METADATA} is damaged", "the cluster's metadata")
 
     # -- move
 
@@ -849,15 +787,10 @@ class PartitionLog:
         self.truncations += 1  # a thread that reads may have missed a file
         self._reader.forget_positions()
         self.take_deleted_files()  # they go with the old folder
-        for segment in self._segments:
+        for segment in self.segments:
             segment.relocate(directory)
         self.aborted.relocate(directory)
-        self.presumed_id.relocate(directory)
-        self.removal_marks.relocate(directory)
-        self.start_mark.relocate(directory)
         self._epochs.relocate(directory)
-        self._flusher.relocate(directory)
-        self._gaps.relocate(directory)
         self._snapshots.relocate(directory)
 
     # -- flush and close
@@ -865,7 +798,7 @@ class PartitionLog:
     @property
     def flush_due(self) -> bool:
         """True if flush.messages records, or a rolled segment, are waiting for a flush."""
-        return self.log_end_offset >= self._flush_at or self._segments.active.base_offset > self._flusher.recovery_point
+        return self.log_end_offset >= self._flush_at or self.segments.active.base_offset > self._flusher.recovery_point
 
     @property
     def owes_flush(self) -> bool:
@@ -915,8 +848,8 @@ class PartitionLog:
         """Flushes the whole log after flush.messages records; otherwise only the segments that were rolled."""
         if self.log_end_offset >= self._flush_at:
             await self.flush()
-        elif self._segments.active.base_offset > self._flusher.recovery_point:
-            await self._flusher.flush(Offset(self._segments.active.base_offset))
+        elif self.segments.active.base_offset > self._flusher.recovery_point:
+            await self._flusher.flush(Offset(self.segments.active.base_offset))
 
     def update_config(self, config: LogConfig) -> None:
         """Applies a new configuration, beginning with the next append and the next retention run."""
@@ -933,7 +866,8 @@ class PartitionLog:
                 self._snapshots.write_last(self.producer_states, self.log_end_offset)
                 self._old_segments.sync_names()
                 self._flusher.flush_now(self.log_end_offset)
-                self.small_files.summarize_all(self._segments.ends(self.log_end_offset))
+                for segment in self.segments:
+                    self._summaries.write(segment)
         except OSError as error:
             raise KafkaStorageError(f"{self.topic_partition}: closing failed: {error}") from error
         finally:
@@ -945,5 +879,5 @@ class PartitionLog:
         """Closes the files without writing anything: the log is being deleted, or the process gives up."""
         self.storage.closed = True
         self._old_segments.abandon()
-        for segment in self._segments:
+        for segment in self.segments:
             segment.close_file()

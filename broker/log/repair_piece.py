@@ -13,7 +13,7 @@ from ...proto.errors import CorruptRecordError
 from ...proto.identifiers import LeaderEpoch, Offset
 from ...proto.records.batch import RecordBatchHeader, batches, check_batch, filler
 from .epoch_cache import EpochCache, EpochEntry
-from .offset_gaps import lacks_records
+from .segments.batch_run import lacks_records
 from .segments.segment_scan import RELATIVE_OFFSET_MAX
 
 
@@ -25,7 +25,7 @@ class PeerLog(NamedTuple):
     cleaned_to: int = 0
     cleaned_by: int = 0
     cleaned_by_epoch: int = 0
-    removed_below: int = 0  # see `RemovalMarks`
+    removed_below: int = 0  # see `LogState`
     is_intact: bool = False  # it knows of no damage of its own
 
 

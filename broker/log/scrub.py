@@ -16,7 +16,9 @@ from typing import Final, NamedTuple
 
 from ...cluster.process.file_system import FileSystem
 from ...transport.shielding import to_the_end
+from .checkpoints import PARTITION_METADATA, read_topic_id, restore_topic_id
 from .epoch_cache import EpochCache
+from .errors import CorruptFileError
 from .partition_log import PartitionLog
 from .segments.segment import Segment
 from .segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
@@ -108,13 +110,13 @@ async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGe
     truncations, end_offset = log.truncations, log.damage.end_of(segment)
     position, expected = (0, segment.base_offset) if offset == segment.base_offset else segment.anchor(offset)
     indexed: dict[int, int] = {}
-    is_cold = segment is not log.segments.active and not log.is_being_read(segment)
+    is_cold = segment is not log.segments.active and not log.internals.reader.is_reading(segment)
     scan = SegmentScan(
         partial(_pread, log.storage.file_system, segment, is_cold),
         segment.size,
         base_offset=segment.base_offset,
         end_offset=end_offset,
-        gaps=log.offset_gaps.allowed,
+        gaps=log.state.has_gaps,
         epochs=EpochCache(log.epoch_cache.entries),
         indexed=indexed.get,
     )
@@ -130,7 +132,7 @@ async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGe
         damaged = confirm_damage(log, segment, checked.suspects)
         is_index_wrong = is_index_wrong or checked.is_index_wrong
         if checked.is_last:
-            log.check_indexes(segment, is_wrong=is_index_wrong)
+            check_small_files(log, segment, is_index_wrong=is_index_wrong)
         size, position = checked.position - position, checked.position
         weight = size + _BATCH_WEIGHT * checked.batch_count + _STEP_WEIGHT
         yield ScrubStep(end_offset if checked.is_last else checked.next_offset, size, weight, damaged)
@@ -193,3 +195,45 @@ def check_identities(log: PartitionLog, segments: Iterable[Segment]) -> None:
     for segment in tuple(segments):
         if not log.closed and not segment.removed:
             log.damage.check_identity(segment)
+
+
+def check_small_files(log: PartitionLog, segment: Segment, *, is_index_wrong: bool = False) -> None:
+    """Reads the small files of a segment, and rebuilds damaged ones (rule 40). With the last segment that has records,
+    it checks those of the log too. `is_index_wrong`: the offset index does not fit the batches.
+
+    :raises OSError: the disk failed.
+    """
+    parts, active = log.internals, log.segments.active
+    if is_index_wrong:
+        parts.reader.rebuild_indexes(segment, f"{segment.offset_index.path} does not fit the batches")
+        segment.maybe_write_indexes(final=segment is not active)
+    for index in (segment.offset_index, segment.time_index):
+        try:
+            index.verify()
+        except CorruptFileError as error:
+            if not index.is_loaded:
+                parts.reader.rebuild_indexes(segment, str(error))
+                break
+            log.storage.note_rebuilt(error, "memory")
+            index.disown_file()
+    if segment is not active:
+        segment.maybe_write_indexes(final=False)
+    log.aborted.verify(segment.base_offset)
+    parts.snapshots.verify(segment.base_offset)
+    parts.summaries.verify(segment)
+    if segment is active or (not active.size and log.segments.end_of(segment) == active.base_offset):
+        parts.epochs.verify()
+        _check_topic_id(log)
+        log.state.verify()
+    if segment is not active and not parts.reader.is_reading(segment):
+        segment.unload_indexes()
+
+
+def _check_topic_id(log: PartitionLog) -> None:
+    file_system = log.storage.file_system
+    try:
+        if read_topic_id(file_system, log.directory) != log.topic_id:
+            raise CorruptFileError(f"{log.directory}/{PARTITION_METADATA} is missing or has another topic id")
+    except CorruptFileError as error:
+        restore_topic_id(file_system, log.directory, log.topic_id)
+        log.storage.note_rebuilt(error, "memory")

@@ -45,8 +45,8 @@ class RecopyReason(Enum):
 
     MISSED_REMOVALS = auto()  # its leader cannot continue its log
     UNFIT_REPAIR = auto()  # its leader's records do not fit into its damaged range
-    PRESUMED_ID = auto()  # unless its last batch is the leader's; see `log/presumed_id.py`
-    OLD_SEGMENTS = auto()  # see `log/revived_segments.py`
+    PRESUMED_ID = auto()  # unless its last batch is the leader's; see `Doubt` in `log/state_file.py`
+    OLD_SEGMENTS = auto()  # old files were copied over it
 
 
 class CompactionHost(Protocol):
@@ -105,10 +105,8 @@ class CoordinatedCompaction:
         self._reads: dict[BrokerId, asyncio.Task[None]] = {}  # as the leader: for each follower that is recopying
         self._withheld_below = 0  # as the leader: by its last compaction
         self._held_at = self._held_count = 0  # where its last compactions were held back, and how many of them
-        marks = partition.log.removal_marks
-        marks.removable_below, marks.on_cleaned = self.removable_below, self._cleaned
-        if marks.is_guessed and partition.high_watermark > partition.log.log_start_offset:
-            marks.removed_below = min(marks.removed_below, partition.high_watermark)
+        progress = partition.log.compaction
+        progress.removable_below, progress.on_cleaned = self.removable_below, self._cleaned
 
     def begin_epoch(self, *, leads: bool) -> None:
         """Forgets all that was said under the last leader."""
@@ -136,7 +134,7 @@ class CoordinatedCompaction:
         """An unclean election may have chosen a log that was still being copied. :raises KafkaStorageError"""
         log = self._partition.log
         try:
-            log.removal_marks.limit_to(log.log_end_offset)
+            log.state.limit_removal_marks(log.log_end_offset)
         except OSError as error:
             raise log.storage.error("cannot write the removal marks", error) from error
 
@@ -157,7 +155,7 @@ class CoordinatedCompaction:
         """Adds what a follower must know of this log's compaction."""
         log = self._partition.log
         data.removable_below = self.removable_below()
-        data.removed_below = log.removal_marks.removed_below
+        data.removed_below = log.state.removed_below
         data.clean_below = log.clean_below
 
     def answer_recopy(self, data: ReplicaPartitionData, broker_id: BrokerId, end_offset: Offset) -> None:
@@ -209,11 +207,11 @@ class CoordinatedCompaction:
     def keeps_copy(self) -> bool:
         """True if the log must be set aside before it is copied again. One that was still being copied need not."""
         log = self._partition.log
-        return self.recopy_reason is not None and log.removal_marks.copied_clean_below <= log.log_end_offset
+        return self.recopy_reason is not None and log.state.copied_clean_below <= log.log_end_offset
 
     def is_concerned(self, data: ReplicaPartitionData) -> bool:
         """True if `check` is needed although the topic is not compacted: it has been."""
-        return self._partition.log.offset_gaps.allowed or data.offset_gaps or self.recopy_reason is not None
+        return self._partition.log.state.has_gaps or data.offset_gaps or self.recopy_reason is not None
 
     def check(self, action: AppendRecords, data: ReplicaPartitionData) -> Action:
         """Returns `action` if this log may be continued with the leader's, and else the next step of copying it again.
@@ -223,7 +221,7 @@ class CoordinatedCompaction:
         partition = self._partition
         if data.answers_recopy or self.recopy_reason is not None:
             return self._next_step(data)
-        log, marks = partition.log, partition.log.removal_marks
+        log, marks = partition.log, partition.log.state
         self._removable_below = data.removable_below
         end_offset = log.log_end_offset
         is_empty = log.log_start_offset == end_offset
@@ -237,7 +235,7 @@ class CoordinatedCompaction:
             removed_below = data.removed_below if data.removed_below > end_offset else 0
             clean_below = data.clean_below if is_empty else min(marks.copied_clean_below, data.clean_below)
             try:
-                marks.update(max(marks.removed_below, removed_below), clean_below)
+                marks.set_removal_marks(max(marks.removed_below, removed_below), clean_below)
             except OSError as error:
                 raise log.storage.error("cannot write the removal marks", error) from error
         return action
@@ -264,7 +262,7 @@ class CoordinatedCompaction:
 
         That says nothing about old segments. A leader keeps that mark: see `Repairs.replace_old_segments`.
         """
-        if self._partition.log.presumed_id.has_old_segments:
+        if self._partition.log.state.has_old_segments:
             if not leads:
                 self.recopy(RecopyReason.OLD_SEGMENTS)
         elif is_elected:
@@ -273,7 +271,7 @@ class CoordinatedCompaction:
             self.recopy(RecopyReason.PRESUMED_ID)
 
     def _confirm_presumed_log(self) -> None:
-        self._partition.log.presumed_id.clear()
+        self._partition.log.state.clear_doubt()
         if self.recopy_reason in (RecopyReason.PRESUMED_ID, RecopyReason.OLD_SEGMENTS):
             self.stop_recopying()
 

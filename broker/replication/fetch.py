@@ -275,7 +275,7 @@ def _is_all_gone(log: PartitionLog, begin: Offset, end: Offset) -> bool:
 
     A log that was copied after that does not know the epochs there, which is no divergence.
     """
-    if not log.offset_gaps.allowed or not begin < end <= log.log_end_offset:
+    if not log.state.has_gaps or not begin < end <= log.log_end_offset:
         return False
     try:
         following = log.view(max(begin, log.log_start_offset), max_bytes=0, end_offset=log.log_end_offset)

@@ -125,7 +125,7 @@ class ReplicaGuard:
     def has_lost_start(self) -> bool:
         """True if nothing explains this replica's own log start. It takes back what its leader has below that."""
         log = self.replica.log
-        return log.start_mark.explained_to < log.log_start_offset
+        return log.state.explained_to < log.log_start_offset
 
     @property
     def may_be_last_copy(self) -> bool:
@@ -190,12 +190,12 @@ class ReplicaGuard:
         standing = Standing(
             high_watermark=replica.high_watermark,
             now_ms=own_wall_ms(replica.host.clock),
-            accepted_due_ms=log.start_mark.due_ms,
+            accepted_due_ms=log.state.due_ms,
             first_batch_offset=partial(first_batch_offset, log),
-            starts_over=not (replica.electable or log.is_complete_below(action.offset)),
+            starts_over=not (replica.electable or log.compaction.is_complete_below(action.offset)),
             is_overruled=self._is_overruled,
             must_keep=self._must_keep,
-            was_disputed=self._is_disputed or log.presumed_id.is_set,
+            was_disputed=self._is_disputed or log.state.is_in_doubt,
             controllers_decide=self.controllers_decide,
             keeps_copy=data.answers_recopy and keeps_copy,
             set_aside=self._set_aside,
@@ -258,16 +258,16 @@ class ReplicaGuard:
     def _judge(self, data: ReplicaPartitionData) -> LogStart:
         log, explanation = self.replica.log, _explanation_of(data)
         now_ms = own_wall_ms(self.replica.host.clock)
-        verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, log.start_mark.due_ms)
+        verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, log.state.due_ms)
         if verdict is LogStart.EXPLAINED:
             self._accept(explanation)
         return verdict
 
     def _accept(self, explanation: Explanation) -> None:
         log = self.replica.log
-        if explanation.explained_to > log.start_mark.explained_to:
-            log.start_mark.due_ms = explanation.due_ms
-            log.start_mark.explain(explanation.explained_to, log.log_start_offset)
+        if explanation.explained_to > log.state.explained_to:
+            log.state.due_ms = explanation.due_ms
+            log.state.explain(explanation.explained_to, log.log_start_offset)
 
     def _stop(self, stop: StopFollowing, response: LeaderResponse) -> None:
         replica = self.replica
@@ -331,7 +331,7 @@ class ReplicaGuard:
 
 def first_batch_offset(log: PartitionLog, offset: Offset) -> Offset:
     """The first offset from `offset` on that is not in a gap which compaction has left."""
-    if not log.offset_gaps.allowed or not log.log_start_offset <= offset < log.log_end_offset:
+    if not log.state.has_gaps or not log.log_start_offset <= offset < log.log_end_offset:
         return offset
     try:
         batch = log.view(offset, max_bytes=1, end_offset=log.log_end_offset)

@@ -386,7 +386,7 @@ class LeaderReplica:
     def advance_log_start_to(self, offset: Offset) -> None:
         """Deletes the records below `offset`. :raises KafkaStorageError: the disk failed."""
         if offset >= self._log.log_start_offset:
-            self._log.start_mark.due_ms = 0  # all that is gone was asked for now, whatever its age
+            self._log.state.due_ms = 0  # all that is gone was asked for now, whatever its age
         if self._log.advance_log_start_to(offset):
             self.log_start_advanced()
 

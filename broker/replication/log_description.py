@@ -98,9 +98,9 @@ def describe_log(into: ReplicaLog, log: PartitionLog, high_watermark: Offset) ->
         into.epochs.append(epoch)
         into.epoch_start_offsets.append(start_offset)
     into.log_start_offset = log.log_start_offset
-    into.deleted_below = min(log.start_mark.explained_to, log.log_start_offset)
+    into.deleted_below = min(log.state.explained_to, log.log_start_offset)
     into.log_end_offset = log.log_end_offset
     into.high_watermark = high_watermark
     into.missing_up_to = log.missing_up_to
-    into.presumed = log.presumed_id.is_set
-    into.gaps_end_offset = min(log.cleaned_by, log.log_end_offset)
+    into.presumed = log.state.is_in_doubt
+    into.gaps_end_offset = min(log.state.cleaned_by, log.log_end_offset)

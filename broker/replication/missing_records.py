@@ -147,7 +147,7 @@ def _replaced_from(watched: _Watched, end_offset: int) -> int | None:
     if known is not None and known.start_offset < end_offset and epoch < known.epoch:
         return max(watched.end_offset, known.start_offset)  # the tail of a former leader, which was never committed
     # Where compaction has left gaps, a copy takes an epoch to begin too early.
-    is_compacted = end_offset <= max(log.cleaned_to, log.cleaned_by)
+    is_compacted = end_offset <= max(log.compaction.cleaned_to, log.state.cleaned_by)
     if watched.newest_epoch is not None and epoch > watched.newest_epoch and not is_compacted:
         return log.end_offset_for_epoch(LeaderEpoch(watched.newest_epoch))[1]
     return None

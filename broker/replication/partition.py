@@ -427,7 +427,7 @@ class Partition:
         self.log.first_leader_epoch = image.first_leader_epoch
         was_in_isr, self.in_isr = self.in_isr, self.host.broker_id in image.isr
         self.electable = self.in_isr or self.host.broker_id in image.eligible_leader_replicas
-        if self.log.presumed_id.is_set and image.leader is not None:
+        if self.log.state.is_in_doubt and image.leader is not None:
             self.compaction.settle_presumed_log(is_elected=self.in_isr, leads=image.leader == self.host.broker_id)
         if self.in_isr and not was_in_isr:
             self._offer_again_ms = 0  # the high watermark waits for it again
@@ -472,7 +472,7 @@ class Partition:
             # An electable replica holds every committed record, so it must never truncate one, and compaction here has
             # not relied on the records that are now truncated. It may be elected before it has copied the log again, so
             # it keeps the rest.
-            if self.electable or self.log.is_complete_below(action.offset):
+            if self.electable or self.log.compaction.is_complete_below(action.offset):
                 if action.offset == response.log_start_offset:
                     self._hide_below(action.offset)
                 self._truncate_to(action.offset)

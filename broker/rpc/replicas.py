@@ -160,5 +160,5 @@ async def digest_replica(partitions: Partitions, request: DigestReplicaRequest) 
     response.high_watermark = high_watermark
     response.last_stable_offset = last_stable_offset
     response.size_bytes = log.size_bytes
-    response.is_compacted = log.offset_gaps.allowed or log.config.compacted
+    response.is_compacted = log.state.has_gaps or log.config.compacted
     return response

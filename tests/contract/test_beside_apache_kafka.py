@@ -37,7 +37,8 @@ from harness.log_builder import append, end, write
 from harness.strange_batches import STRANGE
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.recovery.loader import LastRun, LogPlace, create_log, load_log
+from klamm.broker.log.recovery.file_check import LastRun
+from klamm.broker.log.recovery.loader import LogPlace, create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.client import Admin
 from klamm.cluster.process.file_system import RealFileSystem

@@ -48,6 +48,7 @@ class FakeFileSystem:
         self.folders: set[str] = {"/"}
         self.now_ms = 0
         self.capacity: int | None = None
+        self.overwrites_in_place = True  # False: even that needs free space, as on Btrfs and ZFS
         self.bytes_until_kill: int | None = None
         self.changes_until_kill: int | None = None  # the process is killed at the change after this many others
         self.sector_bytes = 0
@@ -183,7 +184,8 @@ class FakeFileSystem:
             elif random.random() < 0.7 and bytes(file.data) != file.durable:
                 common = _common_length(file.data, file.durable)
                 kept = random.randint(common, max(len(file.data), common))
-                file.data = bytearray(file.durable if random.random() < 0.3 else file.data[:kept])
+                rest = file.durable[kept:] if len(file.data) == len(file.durable) else b""  # it was only overwritten
+                file.data = bytearray(file.durable if random.random() < 0.3 else file.data[:kept] + rest)
             file.durable = bytes(file.data)
 
     def space(self, path: str) -> DiskSpace | None:
@@ -238,6 +240,8 @@ class FakeFileSystem:
         content = bytes(data)
         if self.capacity is not None:
             free_bytes = max(self.capacity - self.used, 0)
+            if self.overwrites_in_place:
+                free_bytes += max(len(file.data) - position, 0)
             if content and not free_bytes:
                 raise OSError(errno.ENOSPC, "disk full", path)
             content = content[:free_bytes]

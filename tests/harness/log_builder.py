@@ -8,7 +8,8 @@ from harness.fake_file_system import FakeFileSystem
 from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import AppendedBatch, PartitionLog
-from klamm.broker.log.recovery.loader import LastRun, LogPlace, create_log, load_log
+from klamm.broker.log.recovery.file_check import LastRun
+from klamm.broker.log.recovery.loader import LogPlace, create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.records.batch import batches, check_batch

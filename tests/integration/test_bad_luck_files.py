@@ -22,6 +22,7 @@ from klamm.broker.log.checkpoints import (
 )
 from klamm.broker.log.folder.checked_checkpoint import CHECKED_CHECKPOINT
 from klamm.broker.log.folder.meta_properties import META_PROPERTIES_COPY
+from klamm.broker.log.state_file import STATE_FILE
 from klamm.client import Admin, Consumer, NewTopic
 from klamm.cluster.process.folder_owner import META_PROPERTIES
 from klamm.deploy.local import LocalCluster
@@ -172,7 +173,8 @@ def test_index_files(cluster: LocalCluster, alone: AckedRecords, clean: bool, da
 def test_rule_24_a_folder_without_its_topic_id_gets_it_back(cluster: LocalCluster, shared: AckedRecords) -> None:
     cluster.stop_node(1)
     _tear(_folder(cluster, shared) / PARTITION_METADATA, 0.5)
-    for witness in (*_folder(cluster, shared).glob("*.summary"), _data(cluster) / CHECKED_CHECKPOINT):
+    folder = _folder(cluster, shared)
+    for witness in (*folder.glob("*.summary"), folder / STATE_FILE, _data(cluster) / CHECKED_CHECKPOINT):
         witness.unlink()
     before = {path.name: path.read_bytes() for path in _folder(cluster, shared).glob("*.log")}
     _goes_on(cluster, shared)

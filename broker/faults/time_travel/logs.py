@@ -138,11 +138,11 @@ class LogTimeTravel:
         segment = log.segments.containing(wanted - 1)
         if segment is log.segments.active or log.segments.end_of(segment) > partition.high_watermark:
             return self._is_replicating(partition)
-        if wanted > log.cleaned_to:
+        if wanted > log.compaction.cleaned_to:
             await log.flush()
             await cleaner.clean_now(key, wanted, 0)
         expired = min(expired_below(parts, log.config, now_ms), wanted)
-        if expired > log.removal_marks.removable_below():
+        if expired > log.compaction.removable_below():
             return len(self._in_sync(partition)) >= partition.replication_factor
         if expired and self._purged.get(str(key)) != (expired, len(parts)):
             for _ in range(_PASSES_MAX):

@@ -25,13 +25,13 @@ from ..errors import CorruptFileError
 from ..log_config import LogConfig
 from ..producers.aborted_transactions import IndexSource
 from ..producers.open_transactions import AbortMarker
-from ..removal_marks import NO_LIMIT
 from ..segments.descriptor_pool import DescriptorPool
 from ..segments.segment import CLEANED_SUFFIX, Segment
 from ..segments.segment_scan import DamagedRange, SegmentScan
 from ..segments.transaction_index import scan_index
 from .batch_filter import CleaningRules, empty_batch, filter_batch, record_keys
 from .offset_map import OffsetMap
+from .progress import NO_LIMIT
 from .transaction_filter import AbortedRecords, TransactionFilter
 
 _SLICE_S: Final = 0.002
@@ -290,7 +290,6 @@ class Cleaning:
             # The new segment must end where the old ones ended: see `segment_swap.py`.
             writer.write(empty_batch(last))
         writer.flush()
-        segment.counted = (segment.size, writer.record_count)
         return CleanedBytes(
             segment,
             bytes_read,
@@ -313,14 +312,12 @@ class _Writer:
         self._data = bytearray()
         self._headers: list[RecordBatchHeader] = []
         self.next_offset = -1
-        self.record_count = 0
 
     def write(self, batch: bytes) -> None:
         header = parse_header(batch)
         self._data += batch
         self._headers.append(header)
         self.next_offset = header.next_offset
-        self.record_count += header.record_count
         if len(self._data) >= _WRITE_BYTES:
             self.flush()
 

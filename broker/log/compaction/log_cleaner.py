@@ -138,7 +138,7 @@ class LogCleaner:
         """Excludes the chosen log from now on, because nobody knows what is wrong with it."""
         log, self._chosen = self._chosen, None
         if log is not None:
-            log.uncleanable = repr(error)
+            log.compaction.uncleanable = repr(error)
 
     # -- choosing
 
@@ -175,12 +175,12 @@ class LogCleaner:
         async with self._one_at_a_time:
             log = self._logs.get(key)
             if log is not None and self.may_clean(log) and log.log_start_offset < end_offset:
-                cleanable = Cleanable(log.log_start_offset, max(end_offset, log.cleaned_to), 0, 0, True)
+                cleanable = Cleanable(log.log_start_offset, max(end_offset, log.compaction.cleaned_to), 0, 0, True)
                 await self._clean_or_say_why_not(_Candidate(key, log, cleanable, expired_below))
 
     def may_clean(self, log: PartitionLog) -> bool:
         """False for a damaged log, too: a missing record would pass for one that was replaced (rule 39)."""
-        is_fit = log.failure is None and log.uncleanable is None and not log.damage
+        is_fit = log.failure is None and log.compaction.uncleanable is None and not log.damage
         return log.config.compacted and is_fit and not log.is_moving
 
     def _due(self, key: TopicIdPartition) -> _Candidate | None:
@@ -225,7 +225,7 @@ class LogCleaner:
         except KafkaStorageError as error:
             logger.error("log_cleaning_failed partition=%s error=%s", log.topic_partition, error)
         except KafkaError as error:
-            log.uncleanable = str(error)
+            log.compaction.uncleanable = str(error)
             logger.error(
                 "log_uncleanable partition=%s error_type=%s error=%s", log.topic_partition, type(error).__name__, error
             )
@@ -248,7 +248,7 @@ class LogCleaner:
         began_ms, truncations = self._clock.monotonic_ms(), log.truncations
         high_watermark = self._logs.high_watermark(TopicIdPartition(log.topic_id, log.topic_partition.partition))
         parts = [each for each in _facts(log) if each[0].base_offset < cleanable.end_offset]
-        gaps, epochs = log.offset_gaps.allowed, EpochCache(log.epoch_cache.entries)
+        gaps, epochs = log.state.has_gaps, EpochCache(log.epoch_cache.entries)
         sources = [
             SourceFile(
                 segment.path, segment.size, segment.base_offset, facts.end_offset, gaps, epochs, log.log_start_offset
@@ -270,7 +270,7 @@ class LogCleaner:
             lambda: log.config.compacted,
             aborted,
             is_time_confirmed=confirmed_wall_ms(self._clock) is not None,
-            removable_below=log.removal_marks.removable_below(),
+            removable_below=log.compaction.removable_below(),
             expired_below=expired_below,
         )
         self._running = (log, cleaning)
@@ -294,7 +294,7 @@ class LogCleaner:
             end_offset = wanted[-1][0].end_offset if aborted and wanted else offsets.end_offset
             transactions = TransactionFilter(end_offset)
             # A record of a transaction only replaces others because of its marker, which is below the high watermark.
-            log.will_be_cleaned_by(Offset(max(end_offset, high_watermark if offsets.unmarked else 0)))
+            log.compaction.will_be_cleaned_by(Offset(max(end_offset, high_watermark if offsets.unmarked else 0)))
             for group in group_segments(wanted, log.config):
                 needed = group
                 run = [of_segment[segment] for segment in group]
@@ -317,10 +317,10 @@ class LogCleaner:
             self._running = None
         if log.truncations != truncations:
             return False
-        log.cleaned_to = Offset(offsets.end_offset)
+        log.compaction.cleaned_to = Offset(offsets.end_offset)
         _log_cleaned(log, cleanable, offsets, totals, self._clock.monotonic_ms() - began_ms)
-        if log.removal_marks.on_cleaned is not None and not log.closed:
-            log.removal_marks.on_cleaned(max((each.withheld_below for each in totals), default=0))
+        if log.compaction.on_cleaned is not None and not log.closed:
+            log.compaction.on_cleaned(max((each.withheld_below for each in totals), default=0))
         return offsets.end_offset > cleanable.first_dirty_offset
 
     async def _replace(
@@ -346,8 +346,8 @@ async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, tru
     """
     is_noted = False
     try:
-        if not log.closed and log.truncations == truncations and removed_below <= log.removal_marks.removable_below():
-            log.removal_marks.note_removed(removed_below)
+        if not log.closed and log.truncations == truncations and removed_below <= log.compaction.removable_below():
+            log.state.note_removed(removed_below)
             is_noted = True
     finally:
         if not is_noted:
@@ -363,7 +363,7 @@ def _remove_unwanted(segment: Segment) -> None:
 
 
 def _first_dirty_offset(log: PartitionLog) -> int:
-    return max(log.cleaned_to, log.log_start_offset)
+    return max(log.compaction.cleaned_to, log.log_start_offset)
 
 
 def _facts(log: PartitionLog) -> list[tuple[SegmentFacts, Segment]]:

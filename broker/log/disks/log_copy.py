@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from ....cluster.process.file_system import FileSystem, read_file, remove_if_present, sync_file, write_all
 from ..partition_log import PartitionLog
-from ..recovery.loader import LEFTOVER_SUFFIXES
+from ..recovery.log_files import LEFTOVER_SUFFIXES
 
 CHUNK_BYTES: Final = 1 << 20
 

@@ -13,6 +13,7 @@ from ....proto.identifiers import LeaderEpoch, Offset, TopicId, TopicPartition, 
 from ..checked_file import read_checked, with_checksum
 from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
+from ..state_file import StateVersion
 
 CHECKED_CHECKPOINT: Final = "klamm-checkpoint"
 _VERSION: Final = "0"
@@ -24,7 +25,7 @@ class LogFacts(NamedTuple):
     topic_id: TopicId
     missing_up_to: Offset  # see `PartitionLog.missing_up_to`
     latest_epoch: EpochEntry | None
-    first_crc: int  # that of the first batch, if it is committed and the log has only one segment; otherwise 0
+    state_version: StateVersion
 
 
 class CheckedLog(NamedTuple):
@@ -42,9 +43,10 @@ def encode_checked_checkpoint(logs: Iterable[tuple[TopicPartition, int, int, int
     lines = [_VERSION]
     for (topic, partition), start, recovery_point, high_watermark, cleaned_to, facts in logs:
         epoch, epoch_start = facts.latest_epoch or (-1, -1)
+        generation, cleaned_by = facts.state_version
         lines.append(
             f"{topic} {partition} {facts.topic_id.hex} {start} {recovery_point} {high_watermark} {cleaned_to} "
-            f"{facts.missing_up_to} {epoch} {epoch_start} {facts.first_crc}"
+            f"{facts.missing_up_to} {epoch} {epoch_start} {generation} {cleaned_by}"
         )
     return with_checksum(("\n".join(lines) + "\n").encode())
 
@@ -59,12 +61,11 @@ def read_checked_checkpoint(file_system: FileSystem, folder: str) -> dict[TopicP
             raise CorruptFileError(f"{path} has version {version[:20]!r}; only {_VERSION} is known")
         for line in lines:
             topic, partition, text, *numbers = line.split(" ")
-            start, recovery_point, high_watermark, cleaned_to, missing, epoch, epoch_start, first_crc = map(
-                Offset, map(int, numbers)
-            )
+            *offsets, generation, cleaned_by = map(int, numbers)
+            start, recovery_point, high_watermark, cleaned_to, missing, epoch, epoch_start = map(Offset, offsets)
             topic_id = topic_id_of(bytes.fromhex(text))
             latest_epoch = None if epoch < 0 else EpochEntry(LeaderEpoch(epoch), epoch_start)
-            facts = LogFacts(topic_id, missing, latest_epoch, first_crc)
+            facts = LogFacts(topic_id, missing, latest_epoch, StateVersion(generation, cleaned_by))
             log = CheckedLog(start, recovery_point, high_watermark, cleaned_to, facts)
             found[TopicPartition(topic, int(partition))] = log
     except ValueError as error:

@@ -8,18 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import suppress
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import Final
 
 from ....cluster.process.file_system import FileSystem
-from ....proto.identifiers import TopicPartition
 from ..epoch_cache import EpochEntry
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
 from ..rebuilt_files import RebuiltFiles
-from ..recovery.wrong_segment import NO_CRC, first_header
-from ..segments.segment import Segment
 from .checked_checkpoint import LogFacts
 from .offset_checkpoints import CheckpointedOffsets, OffsetCheckpoints
 
@@ -31,15 +27,6 @@ _LOGS_AT_ONCE: Final = 1_000
 _ATTEMPTS: Final = 3
 """Each is void if a log was deleted or cut while it was written. The next checkpoint comes within seconds."""
 
-_HEADERS_AT_ONCE: Final = 200
-"""One checkpoint reads the first batches of this many logs at most, because requests wait for that too."""
-
-
-class _FirstBatch(NamedTuple):
-    segment: Segment
-    truncations: int
-    crc: int
-
 
 class Checkpointer:
     """Keeps the files in step with the logs."""
@@ -47,7 +34,6 @@ class Checkpointer:
     def __init__(self, logs: LogTable, file_system: FileSystem, folder: str, rebuilt: RebuiltFiles) -> None:
         self._logs = logs
         self._folder = folder
-        self._first_batches: dict[TopicPartition, _FirstBatch] = {}
         self.files = OffsetCheckpoints(file_system, folder, rebuilt)
 
     def watch(self, log: PartitionLog) -> None:
@@ -78,39 +64,19 @@ class Checkpointer:
 
     def offsets(self) -> CheckpointedOffsets:
         """The offsets of all logs as they are now; the high watermarks as they were noted last."""
-        logs, crcs = self._logs.values(), self._first_crcs()
+        logs = self._logs.values()
         return CheckpointedOffsets(
             recovery_points={log.topic_partition: log.recovery_point for log in logs},
             log_starts={log.topic_partition: log.log_start_offset for log in logs},
             high_watermarks=dict(self._logs.noted_high_watermarks),
-            cleaned={log.topic_partition: log.cleaned_to for log in logs if log.cleaned_to},
+            cleaned={log.topic_partition: log.compaction.cleaned_to for log in logs if log.compaction.cleaned_to},
             facts={
                 log.topic_partition: LogFacts(
-                    log.topic_id, log.missing_up_to, _latest_epoch(log), crcs.get(log.topic_partition, NO_CRC)
+                    log.topic_id, log.missing_up_to, _latest_epoch(log), log.state.stored.version
                 )
                 for log in logs
             },
         )
-
-    def _first_crcs(self) -> dict[TopicPartition, int]:
-        """After a crash, a log with one segment may have no summary that says whose it is (`foreign_folders.py`)."""
-        known, found, reads = self._first_batches, {}, 0
-        for log in self._logs.values():
-            name, segment = log.topic_partition, log.segments.active
-            if len(log.segments) > 1 or self._logs.noted_high_watermarks.get(name, 0) <= segment.base_offset:
-                continue
-            first = known.get(name)
-            if first is not None and first.segment is segment and first.truncations == log.truncations:
-                found[name] = first
-            elif segment.summary is not None:
-                found[name] = _FirstBatch(segment, log.truncations, segment.summary.first_crc)
-            elif reads < _HEADERS_AT_ONCE and segment.size and not (log.closed or log.failure or segment.damage):
-                reads += 1
-                with suppress(OSError):  # the next checkpoint tries again
-                    header = first_header(segment)
-                    found[name] = _FirstBatch(segment, log.truncations, NO_CRC if header is None else header.crc)
-        self._first_batches = found
-        return {name: first.crc for name, first in found.items()}
 
     def _write_now(self, log: PartitionLog) -> None:
         """After compacted records were cut off, so that a restart does not take what comes next for compacted; or after

@@ -16,10 +16,10 @@ from ....cluster.process.file_system import FileSystem, read_file
 from ....proto.records.batch import DELETE_HORIZON_FLAG, HEADER_SIZE, RecordBatchHeader, parse_header
 from ....proto.recovery_pb2 import EpochStart
 from ..epoch_cache import EpochEntry
-from ..offset_gaps import OFFSET_GAPS
 from ..segments.offset_index import OffsetIndex
 from ..segments.segment import INDEX_SUFFIX, LOG_SUFFIX, file_name, offset_named
 from ..segments.segment_scan import SegmentScan
+from ..state_file import NO_GAPS, read_state
 
 _EPOCHS_MAX: Final = 100
 
@@ -30,6 +30,8 @@ def epoch_starts(
     """Yields those of the newest epochs. `files` are the names in the folder, and `epochs` are its checkpoint."""
     names = (offset_named(name.removesuffix(LOG_SUFFIX)) for name in files if name.endswith(LOG_SUFFIX))
     segments = sorted(offset for offset in names if offset is not None)
+    state = read_state(file_system, directory).stored
+    has_no_gaps = state is not None and state.cleaned_by == NO_GAPS
     for entry in epochs[-_EPOCHS_MAX:]:
         if (place := bisect_right(segments, entry.start_offset)) == 0:
             continue
@@ -38,7 +40,7 @@ def epoch_starts(
         except OSError:
             continue
         if batch is not None and batch.partition_leader_epoch == entry.epoch and _is_as_written(batch):
-            is_first = entry.start_offset == 0 or (OFFSET_GAPS not in files and _follows_older_epoch(batch, previous))
+            is_first = entry.start_offset == 0 or (has_no_gaps and _follows_older_epoch(batch, previous))
             yield EpochStart(epoch=entry.epoch, base_offset=batch.base_offset, crc=batch.crc, is_first=is_first)
 
 

@@ -20,9 +20,9 @@ from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
 from ..disk_gauge import DiskGauge
 from ..errors import CorruptFileError, DescriptorsExhaustedError
+from ..log_state import LogState
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
-from ..start_mark import StartMark
 from .checkpointer import Checkpointer
 from .config import LogManagerConfig
 
@@ -237,9 +237,9 @@ class LogHousekeeping:
             if log is not None and self._pass_old_segments(key, log):
                 passed.append((key, log.log_start_offset))
             began_ms = await self._let_others_run(began_ms)
-        marks = [self._logs[key].start_mark for key, _ in passed if key in self._logs]
-        for first in range(0, len(marks), _SYNCS_AT_ONCE):
-            await asyncio.to_thread(_sync_marks, marks[first : first + _SYNCS_AT_ONCE])
+        states = [self._logs[key].state for key, _ in passed if key in self._logs]
+        for first in range(0, len(states), _SYNCS_AT_ONCE):
+            await asyncio.to_thread(_sync_states, states[first : first + _SYNCS_AT_ONCE])
         if passed and not await self._write_checkpoints():  # see `PartitionLog.pass_old_segments`
             return 0
         for key, log_start_offset in passed:
@@ -263,7 +263,7 @@ class LogHousekeeping:
             logger.error("retention_failed partition=%s error=%s", log.topic_partition, error)
             has_old = False
         self._remove_deleted_later(log)
-        log.release_indexes()
+        log.internals.reader.release_indexes()
         return has_old
 
     def _delete_old_segments(self, key: TopicIdPartition, log_start_offset: Offset) -> int:
@@ -343,7 +343,7 @@ class LogHousekeeping:
                 logger.warning("removal_failed path=%s error=%s", path, error)
 
 
-def _sync_marks(marks: list[StartMark]) -> None:
-    for mark in marks:
+def _sync_states(states: list[LogState]) -> None:
+    for state in states:
         with suppress(OSError):  # the log tries again before it deletes anything, and reports the error
-            mark.sync()
+            state.sync()

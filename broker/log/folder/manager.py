@@ -27,7 +27,13 @@ from ....cluster.process.file_system import FileSystem, RealFileSystem, is_out_o
 from ....cluster.process.folder_owner import META_PROPERTIES
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition, TopicPartition
-from ..checkpoints import read_clean_shutdown, remove_clean_shutdown, write_clean_shutdown
+from ..checkpoints import (
+    PARTITION_METADATA,
+    read_clean_shutdown,
+    remove_clean_shutdown,
+    restore_topic_id,
+    write_clean_shutdown,
+)
 from ..compaction.cleaner_config import LogCleanerConfig
 from ..compaction.log_cleaner import LogCleaner
 from ..disk_gauge import DiskGauge
@@ -37,16 +43,17 @@ from ..log_repair import LogRepair
 from ..log_table import HighWatermarkOf, LogTable
 from ..partition_log import PartitionLog
 from ..rebuilt_files import RebuiltFiles
-from ..recovery.loader import LastRun, LogPlace, create_log, load_log
+from ..recovery.file_check import LastRun
+from ..recovery.loader import LogPlace, create_log, load_log
+from ..recovery.log_files import placeholder_id
 from ..segments.descriptor_pool import DescriptorPool
 from .checkpointer import Checkpointer
 from .claim import FolderClaim
 from .config import LogManagerConfig
+from .copied_folders import sort_out_folders
 from .cut_tails import set_aside_tail
 from .disk_watch import DiskWatch
-from .foreign_folders import ForeignFolders
 from .housekeeping import LogHousekeeping
-from .last_run import believe_checkpoints
 from .names import FoundLog, deleted_name, is_partition_folder, may_be_log, partition_folders, scan_folders, stray_name
 from .offset_checkpoints import CheckpointedOffsets
 from .other_folders import FolderView, follow_moved_logs
@@ -54,7 +61,6 @@ from .run_marker import MarkedRun, RunMarker
 from .scrubber import LogScrubber
 from .set_aside import SetAside, SetAsideFolders, SetAsideReason
 from .short_logs import ShortLog, find_short_logs
-from .topic_ids import is_damaged_id, placeholder_id, settle_topic_id
 
 logger = logging.getLogger(__name__)
 
@@ -117,6 +123,7 @@ class LogManager:
         self._pool = shared.pool
         self.logs: Final = LogTable()
         self._undeleted: set[TopicIdPartition] = set()  # logs to delete whose folders could not be renamed
+        self._outvoted_ids: dict[TopicPartition, TopicId] = {}  # what the start has found in `partition.metadata`
         self._on_log_failure: OnLogFailure | None = None
         self.rebuilt: Final = shared.rebuilt
         self.short_logs: dict[TopicPartition, ShortLog] = {}
@@ -375,9 +382,8 @@ class LogManager:
             log.storage.fail(f"a move could be neither completed nor taken back: {error}")
 
     def restore_topic_id(self, topic_partition: TopicPartition, topic_id: TopicId, *, epochs_fit: bool = False) -> None:
-        """Gives the log of this name the id that the metadata have, if its own is that id with damage, or if all
-        its summaries have that id, or if it has lost its own and `epochs_fit` the topic. Without the metadata, the
-        start cannot always tell which is right.
+        """Gives the log of this name the id that the cluster's metadata have, if an operator has written that id into
+        its `partition.metadata`, or if it has lost its own and `epochs_fit` the topic.
 
         :raises KafkaStorageError: the disk failed.
         """
@@ -385,9 +391,8 @@ class LogManager:
         if key is None or key.topic_id == topic_id or key._replace(topic_id=topic_id) in self.logs:
             return
         log = self.logs[key]
-        summarized = {segment.summary.topic_id for segment in log.segments if segment.summary is not None}
         was_lost = epochs_fit and key.topic_id == placeholder_id(topic_partition.topic)
-        if not was_lost and summarized != {topic_id} and not is_damaged_id(key.topic_id, topic_id):
+        if not was_lost and self._outvoted_ids.get(topic_partition) != topic_id:
             return
         log.restore_topic_id(topic_id, is_presumed=was_lost)
         self.logs.add(self.logs.remove(key))
@@ -501,6 +506,7 @@ class LogManager:
     def _forget(self, key: TopicIdPartition) -> None:
         self._undeleted.discard(key)
         log = self.logs.remove(key)
+        self._outvoted_ids.pop(log.topic_partition, None)
         self._housekeeping.forget(log)
         self.cleaner.forget(log)
         self.checkpointer.files.outdate()
@@ -521,56 +527,50 @@ class LogManager:
         if others:
             known = follow_moved_logs(own, partition_folders(self.file_system, self._folder), others)
         self.logs.noted_high_watermarks.update(known.high_watermarks)
-        found, removable, self.future_folders = scan_folders(
-            self.file_system, self._folder, partial(self._topic_id_of, known)
-        )
+        ids = {name: facts.topic_id for name, facts in known.facts.items()}
+        found, removable, self.future_folders = scan_folders(self.file_system, self._folder, ids)
         for path in removable:
             self._housekeeping.remove_later(path, 0)
         began_ms, now_ms = self.clock.monotonic_ms(), self.clock.wall_ms()
-        of_all = LastRun(self.was_clean, kept_power=marked.kept_power, had_no_summaries=not files.has_checked_file)
-        foreign = ForeignFolders(
-            self.file_system,
-            self._folder,
-            known,
-            [each.known for each in others],
-            clean=self.was_clean,
-            is_older_version=of_all.had_no_summaries,
+        of_all = LastRun(
+            self.was_clean, kept_power=marked.kept_power, committed=None if files.is_checked_lost else Offset(0)
         )
-        found = foreign.sort_out(found)
+        checkpoints = (*(each.known for each in others), known)
+        topics = {facts.topic_id: name.topic for each in checkpoints for name, facts in each.facts.items()}
+        found, lost = sort_out_folders(self.file_system, found, known, topics)
+        if self.was_clean:  # a folder that the checkpoints do not know was no replica
+            lost = {name: reason for name, reason in lost.items() if name in known.recovery_points}
 
         def load(each: FoundLog) -> PartitionLog:
-            last_run, doubted_from = believe_checkpoints(
-                self.file_system, of_all, known, each, is_checked_damaged=files.is_checked_damaged
-            )
+            name = each.topic_partition
             log = load_log(
                 self.file_system,
                 self._pool,
-                LogPlace(*each),
-                log_config_of(each.topic_partition.topic),
-                last_run,
+                LogPlace(name, each.topic_id, each.directory),
+                log_config_of(name.topic),
+                known.last_run(name, each.topic_id, of_all),
                 now_ms=now_ms,
                 rebuilt=self.rebuilt,
                 set_aside=partial(
                     set_aside_tail, self.file_system, self._folder, now_ms, self._config.set_aside_bytes_max
                 ),
-                listing=foreign.listings.pop(each.topic_partition),
+                files=each.files,
             )
-            if doubted_from is not None:
-                log.start_mark.doubt(doubted_from, log.log_start_offset)
+            if each.topic_id not in (each.files.written_id, placeholder_id(name.topic)):
+                self._replace_written_id(each)
             return log
 
         with ThreadPoolExecutor(self._config.recovery_threads, "log-recovery") as executor:
             reported_ms = began_ms
             for number, log in enumerate(_loaded(load, found, executor, self.clock, is_clean=self.was_clean), 1):
-                if foreign.admits(log):
-                    self._add(log)
+                self._add(log)
                 if self.clock.monotonic_ms() - reported_ms >= PROGRESS_MS:
                     reported_ms = self.clock.monotonic_ms()
                     logger.info("logs_loading folder=%s logs=%d of=%d", self._folder, number, len(found))
                     if on_progress is not None:
                         on_progress(number, len(found))
         self._take_cleaned(known)
-        self._check_nothing_is_missing(known, foreign.lost)
+        self._check_nothing_is_missing(known, lost)
         if known.facts.keys() - own.facts.keys():  # before the directories that had these logs forget them
             self._checkpoint_findings(known)
         logger.info(
@@ -581,8 +581,16 @@ class LogManager:
             self.clock.monotonic_ms() - began_ms,
         )
 
-    def _topic_id_of(self, known: CheckpointedOffsets, directory: str, name: TopicPartition) -> TopicId | None:
-        return settle_topic_id(self.file_system, directory, name, known.facts, self.rebuilt)
+    def _replace_written_id(self, found: FoundLog) -> None:
+        if found.files.written_id is not None:
+            self._outvoted_ids[found.topic_partition] = found.files.written_id
+        try:
+            restore_topic_id(self.file_system, found.directory, found.topic_id)
+        except OSError as error:  # the scrub or the next start writes it
+            if not is_out_of_space(error):
+                raise
+        damage = f"{found.directory}/{PARTITION_METADATA} is damaged or missing"
+        self.rebuilt.note(found.topic_partition, damage, "the other files")
 
     def _take_cleaned(self, known: CheckpointedOffsets) -> None:
         """Restores the progress of compaction. It begins again if the log may be an older copy: otherwise it would
@@ -595,12 +603,10 @@ class LogManager:
                 continue
             log = self.logs[key]
             is_shorter = log.log_end_offset < max(cleaned_to, known.recovery_points.get(name, 0))
-            if not is_shorter and 0 < log.cleaned_by < cleaned_to and known.is_about(name, log.topic_id):
-                log.presumed_id.note_old_segments()  # an old folder, but with the newest segments
-            may_be_older = is_shorter or log.cleaned_by < cleaned_to or log.presumed_id.is_set
+            may_be_older = is_shorter or log.state.cleaned_by < cleaned_to or log.state.is_in_doubt
             if not may_be_older and known.is_about(name, log.topic_id):
-                log.cleaned_to = cleaned_to
-            is_void = is_void or not log.cleaned_to
+                log.compaction.cleaned_to = cleaned_to
+            is_void = is_void or not log.compaction.cleaned_to
         if is_void:  # before the log grows past that offset again, with records that were never compacted
             self.checkpointer.files.forget_cleaned()
 

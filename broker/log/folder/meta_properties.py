@@ -15,7 +15,7 @@ from uuid import UUID
 from ....cluster.process.file_system import FileSystem, write_file_atomically
 from ....cluster.process.folder_owner import MARK, META_PROPERTIES, describe_kafka, parse_meta_properties
 from ....proto.identifiers import BrokerId
-from ..checked_file import differs_slightly, read_checked, read_small_file, with_checksum
+from ..checked_file import read_checked, read_small_file, with_checksum
 from ..checkpoints import decode_uuid, encode_uuid
 from ..errors import CorruptFileError, DirectoryFailedError, LogDirectoryError
 
@@ -99,7 +99,8 @@ def read_copy(file_system: FileSystem, folder: str) -> bytes | None:
 
 def _is_damaged(data: bytes, copy: bytes, folder: str) -> bool:
     """False for a valid file that somebody else has written."""
-    if copy.startswith(data) or differs_slightly(data, copy):
+    has_one_wrong_byte = len(data) == len(copy) and sum(a != b for a, b in zip(data, copy, strict=True)) == 1
+    if copy.startswith(data) or has_one_wrong_byte:
         return True
     try:
         _parse(data, folder)

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from ....cluster.process.file_system import FileSystem
 from ....cluster.process.folder_owner import WORKER_FOLDER
 from ....proto.identifiers import TopicId, TopicIdPartition, TopicPartition
 from ..checkpoints import DAMAGE_FILE, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
-from ..offset_gaps import OFFSET_GAPS, OFFSET_GAPS_COPY
-from ..presumed_id import PRESUMED_ID
-from ..removal_marks import REMOVAL_MARKS
-from ..segments.segment import LOG_SUFFIX
-from .topic_ids import placeholder_id
+from ..recovery.log_files import LogFiles, placeholder_id
+from ..state_file import STATE_FILE
 
 logger = logging.getLogger(__name__)
 
@@ -29,15 +26,7 @@ _PARTITION_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(0|[1-9][0-9]{0,8})")
 _GONE_FOLDER: Final = re.compile(r".+-\d+\.[0-9a-f]{32}(-delete|-stray)")
 _FUTURE_FOLDER: Final = re.compile(r".+-([0-9]{1,9})\.([0-9a-f]{32})-future")
 _STRAY_FOLDER: Final = re.compile(r"([a-zA-Z0-9._-]+)-(0|[1-9][0-9]{0,8})\.([0-9a-f]{32})-stray")
-_NAMED_FILES: Final = (
-    PARTITION_METADATA,
-    LEADER_EPOCH_CHECKPOINT,
-    OFFSET_GAPS,
-    OFFSET_GAPS_COPY,
-    DAMAGE_FILE,
-    REMOVAL_MARKS,
-    PRESUMED_ID,
-)
+_NAMED_FILES: Final = (PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT, DAMAGE_FILE, STATE_FILE)
 _FILE_OF_A_LOG: Final = re.compile(rf"\d{{20}}\..+|({'|'.join(map(re.escape, _NAMED_FILES))})(\.tmp)?")
 
 
@@ -47,6 +36,7 @@ class FoundLog(NamedTuple):
     topic_partition: TopicPartition
     topic_id: TopicId
     directory: str
+    files: LogFiles
 
 
 class FolderScan(NamedTuple):
@@ -99,10 +89,8 @@ def _gone_name(topic_partition: TopicPartition, unique: str, suffix: str) -> str
     return topic_partition.topic[: _NAME_MAX - len(tail)] + tail
 
 
-def scan_folders(
-    file_system: FileSystem, folder: str, topic_id_of: Callable[[str, TopicPartition], TopicId | None]
-) -> FolderScan:
-    """Finds the logs in the data folder; one without a topic id gets a placeholder. `topic_id_of` takes its folder.
+def scan_folders(file_system: FileSystem, folder: str, checkpointed: Mapping[TopicPartition, TopicId]) -> FolderScan:
+    """Finds the logs in the data folder. `checkpointed` has the topic ids that its checkpoint knows.
 
     :raises OSError: the disk failed.
     """
@@ -123,14 +111,15 @@ def scan_folders(
             if name != CONTROLLERS_FOLDER and not WORKER_FOLDER.fullmatch(name):
                 logger.warning("unknown_folder path=%s", directory)
             continue
-        topic_id = topic_id_of(directory, topic_partition)
+        files = LogFiles(file_system, directory, topic_partition)
+        topic_id = files.elect_topic_id(checkpointed.get(topic_partition))
         if topic_id is not None:
-            found.append(FoundLog(topic_partition, topic_id, directory))
+            found.append(FoundLog(topic_partition, topic_id, directory, files))
         elif not may_be_log(file_system, directory):
             logger.warning("unknown_folder path=%s", directory)
-        elif _holds_data(file_system, directory):
+        elif files.holds_data():
             logger.error("log_without_topic_id path=%s", directory)
-            found.append(FoundLog(topic_partition, placeholder_id(topic_partition.topic), directory))
+            found.append(FoundLog(topic_partition, placeholder_id(topic_partition.topic), directory, files))
         else:  # a crash while the log was created, or a full disk without space for a new name
             file_system.remove_tree(directory)
     return FolderScan(found, removable, futures)
@@ -139,11 +128,3 @@ def scan_folders(
 def may_be_log(file_system: FileSystem, directory: str) -> bool:
     """False if a folder with the name of a partition has other files than a log, so that it must be somebody else's."""
     return all(_FILE_OF_A_LOG.fullmatch(name) for name in file_system.list_folder(directory))
-
-
-def _holds_data(file_system: FileSystem, directory: str) -> bool:
-    for name in file_system.list_folder(directory):
-        status = file_system.status(f"{directory}/{name}")
-        if name.endswith(LOG_SUFFIX) and status is not None and status.size:
-            return True
-    return False

@@ -35,6 +35,7 @@ from ..checkpoints import (
 )
 from ..errors import CorruptFileError
 from ..rebuilt_files import RebuiltFiles
+from ..recovery.file_check import LastRun
 from .checked_checkpoint import (
     CHECKED_CHECKPOINT,
     CheckedLog,
@@ -74,6 +75,20 @@ class CheckpointedOffsets:
         high_watermark = max(self.high_watermarks.get(name, 0), self.checked_high_watermarks.get(name, 0))
         return Offset(max(high_watermark, 0 if facts is None else facts.missing_up_to))
 
+    def last_run(self, name: TopicPartition, topic_id: TopicId, of_all: LastRun) -> LastRun:
+        """Returns what the files say about one log. `of_all` is what applies to every log of the directory."""
+        if not self.is_about(name, topic_id):
+            return of_all._replace(committed=Offset(0))
+        facts = self.facts.get(name)
+        return of_all._replace(
+            recovery_point=self.recovery_points.get(name, Offset(0)),
+            log_start_offset=None if facts is None else self.log_starts[name],
+            deleted_below=self.deleted_below.get(name, 0),
+            latest_epoch=None if facts is None else facts.latest_epoch,
+            committed=self.committed(name) if name in self.high_watermarks else of_all.committed,
+            state_version=None if facts is None else facts.state_version,
+        )
+
 
 class OffsetCheckpoints:
     """The files of one data folder."""
@@ -85,8 +100,7 @@ class OffsetCheckpoints:
         self._written: dict[str, Offsets] = {}
         self._checked: CheckpointedOffsets | None = None  # what the checked file holds; None if unknown
         self._checksums: dict[str, int] = {}  # of the files that this process has written
-        self.has_checked_file = False  # at the start, if only a damaged one
-        self.is_checked_damaged = False  # at the start
+        self.is_checked_lost = False  # at the start, the file with the checksum was missing or damaged
         self.has_any_file = False
         self._on_disk: set[TopicPartition] = set()  # names that are in any of the files
         self._lock = threading.Lock()  # other threads write
@@ -121,7 +135,7 @@ class OffsetCheckpoints:
         checked = self._read_checked()
         starts, recovery_points, high_watermarks, cleaned = files = [self._read(name) for name in _KAFKAS_FILES]
         has_kafkas = self._file_system.status(f"{self._folder}/{RECOVERY_POINT_CHECKPOINT}") is not None
-        self.has_any_file = self.has_checked_file or has_kafkas
+        self.has_any_file = self.has_any_file or has_kafkas
         self._on_disk = {*starts, *recovery_points, *high_watermarks, *cleaned, *checked}
         if self._file_system.status(f"{self._folder}/{CLEANER_CHECKPOINT}") is None:
             self._written[CLEANER_CHECKPOINT] = {}  # most brokers have no compacted logs
@@ -141,14 +155,14 @@ class OffsetCheckpoints:
         return CheckpointedOffsets(recovery_points, starts, high_watermarks, cleaned, facts, deleted_below, committed)
 
     def _read_checked(self) -> dict[TopicPartition, CheckedLog]:
-        self.has_checked_file = True
+        self.has_any_file = True
         try:
             return read_checked_checkpoint(self._file_system, self._folder)
         except FileNotFoundError:
-            self.has_checked_file = False
+            self.has_any_file = False
         except CorruptFileError as error:
-            self.is_checked_damaged = True
             self._rebuilt.note(None, error, "the other checkpoints")
+        self.is_checked_lost = True
         return {}
 
     def _read(self, name: str) -> dict[TopicPartition, Offset]:

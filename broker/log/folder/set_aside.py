@@ -334,7 +334,7 @@ def _parts(log: PartitionLog, first: Offset, end: Offset) -> list[_Part]:
     """From the batch that holds `first` to the end of the segment that holds the last offset."""
     head, *rest = log.segments.from_offset(first)
     try:
-        begin, base_offset = head.locate(first, log.offset_gaps) or (head.size, first)
+        begin, base_offset = head.locate(first, log.state.has_gaps) or (head.size, first)
     except (OSError, CorruptFileError):  # too much is better than too little
         begin, base_offset = 0, head.base_offset
     parts = [_Part(head, base_offset, begin, head.size)]

@@ -10,8 +10,8 @@ from ....proto.identifiers import Offset, TopicId, TopicPartition
 from ..epoch_cache import EpochEntry
 from ..log_table import LogTable
 from ..partition_log import PartitionLog
+from ..recovery.log_files import placeholder_id
 from .offset_checkpoints import CheckpointedOffsets
-from .topic_ids import placeholder_id
 
 logger = logging.getLogger(__name__)
 
@@ -83,8 +83,8 @@ def _compare(log: PartitionLog, known: CheckpointedOffsets, *, clean: bool) -> S
     was = max(committed, recovery_point or 0)
     if end < was or (clean and recovery_point is not None and end != recovery_point):
         return ShortLog(f"it ends at offset {end}, and its checkpoint says {was}", log.topic_id, missing_up_to)
-    if log.presumed_id.has_old_segments:
+    if log.state.has_old_segments:
         return ShortLog("it has segments from before a compaction", log.topic_id)
-    if log.presumed_id.is_set:
+    if log.state.is_in_doubt:
         return ShortLog("only its segments were left", log.topic_id)
     return None

@@ -20,7 +20,7 @@ from ....proto.records.batch import RecordBatchHeader
 from ....proto.records.transaction_marker import MARKER_BYTES_MAX, read_marker
 from ..checked_file import read_small_file
 from ..errors import CorruptFileError
-from ..offset_gaps import lacks_records
+from ..segments.batch_run import lacks_records
 from ..segments.segment import DELETED_SUFFIX, Segment, file_name
 from ..segments.segment_list import SegmentList
 from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan

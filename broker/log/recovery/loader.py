@@ -1,79 +1,65 @@
 """Opens a log from disk, whatever state a crash or a failing disk has left it in, and creates new logs.
 
-A segment is taken on trust if it was synced, and its summary fits its files (`segments/segment_summary.py`). Every
-other one is read batch by batch, and its small files are rebuilt (rule 40). What is wrong in it is one of two things:
+A start has four steps. `start_table.py` makes the decisions in each of them.
 
-    where                                                           what it is            what happens
-    intact batches or segments follow, and no power cut explains it  a damaged range       it is repaired (rule 39)
-    a power cut explains it, but committed batches follow           a damaged range       it is repaired (rule 39)
-    nothing intact follows, or it was not synced before a power cut  the end of the log    the log is cut (rule 18)
+1. `file_check.py` sets wrong segments aside, and finds those that need not be read.
+2. The other segments are read batch by batch, and their small files are rebuilt (rule 40).
+3. Each damaged range is either left for a repair (rule 39), or the log is cut there (rule 18). What is cut off is set
+   aside, unless it is only a half-written batch.
+4. The epochs, the producers and the state file are made to match the batches that are left.
 
-A log that was cut may be short, so the broker does not vouch for its logs (rule 19). What is cut off is set aside,
-unless it is only a half-written batch.
+A log that was cut may be short, so the broker reports its last stop as unclean (rule 19).
 """
 
 from __future__ import annotations
 
 import logging
 import struct
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import partial
 from typing import NamedTuple
 
-from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, sync_file, write_all
+from ....cluster.process.file_system import FileSystem, sync_file, write_all
 from ....proto.identifiers import Offset, TopicId, TopicPartition
 from ....proto.records.batch import HEADER_SIZE, parse_header
-from ..checkpoints import DAMAGE_FILE, LEADER_EPOCH_CHECKPOINT, read_epochs, write_epochs, write_topic_id
+from ..checkpoints import DAMAGE_FILE, write_topic_id
 from ..damage import DamagedRange, FoundDamage
-from ..epoch_cache import EpochCache, EpochEntry
+from ..epoch_cache import EpochCache
 from ..errors import CorruptFileError, DamagedBatchError
-from ..folder.topic_ids import is_damaged_id, placeholder_id
 from ..log_config import LogConfig
 from ..log_parts import LogParts, Shortening
+from ..log_state import LogState
 from ..log_storage import LogStorage
-from ..offset_gaps import OFFSET_GAPS, OffsetGaps
 from ..partition_log import PartitionLog
-from ..presumed_id import PresumedId
 from ..producers.aborted_transactions import AbortedTransactions
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from ..producers.producer_state import ProducerStates
 from ..rebuilt_files import RebuiltFiles
-from ..removal_marks import REMOVAL_MARKS
 from ..segments.bit_flip import BATCH_BYTES_MAX, has_flipped_bit
 from ..segments.descriptor_pool import DescriptorPool
 from ..segments.segment import (
-    CLEANED_SUFFIX,
     DELETED_SUFFIX,
-    INDEX_SUFFIX,
     LOG_SUFFIX,
     SUMMARY_SUFFIX,
-    SWAP_SUFFIX,
-    TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
     Segment,
     offset_named,
 )
 from ..segments.segment_list import SegmentList
-from ..segments.segment_scan import IntactBatch
-from ..segments.segment_summary import SegmentSummary, read_summary
 from ..segments.segment_swap import complete_swaps
-from ..start_mark import StartMark
-from ..truncation_mark import TruncationMark
-from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, epochs_of, runs_of
-from .foreign_end import ForeignEnd
-from .revived_segments import has_joined_segment, has_uncompacted_front, lost_segments
-from .segment_recovery import ScannedSegment, SegmentRecovery, restore_gaps
-from .wrong_segment import LogKnowledge, begins_as, believable_bytes, is_outdated, learn_first_batch, set_file_aside
+from ..state_file import Doubt, StoredState
+from .epoch_checkpoint import EpochCheckpoint, epochs_below
+from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, runs_of
+from .file_check import FileCheck, LastRun
+from .log_files import INDEX_SUFFIXES, LogFiles
+from .segment_recovery import ScannedSegment, SegmentRecovery
+from .start_table import DamageFacts, State, Verdict, decide
 
 logger = logging.getLogger(__name__)
 
 _OPEN_WHILE_LOADING = 4
-_INDEX_SUFFIXES = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX)
-_COMPANION_SUFFIXES = frozenset((*_INDEX_SUFFIXES, SUMMARY_SUFFIX))
-LEFTOVER_SUFFIXES = (DELETED_SUFFIX, ".tmp", CLEANED_SUFFIX, SWAP_SUFFIX)
 _EPOCH = struct.Struct(">i")
 _EPOCH_AT = 12
 
@@ -96,26 +82,6 @@ class Tail(NamedTuple):
     end_offset: int
 
 
-class LastRun(NamedTuple):
-    """What the data folder tells about a log, and about the process that had it open."""
-
-    clean: bool = False  # it stopped cleanly
-    recovery_point: Offset = Offset(0)
-    log_start_offset: Offset | None = None
-    kept_power: bool = False  # the machine has run since, so the files have everything that was written
-    had_no_summaries: bool = False  # it was an older version of Klamm
-    deleted_below: int = 0  # a log start that is not certain: it only explains why segments are gone
-    latest_epoch: EpochEntry | None = None
-    committed: Offset | None = Offset(0)  # the end of the committed records; None: the checkpoints are lost
-
-
-class Listing(NamedTuple):
-    """What the start has read of a log's folder already."""
-
-    names: list[str]
-    summaries: Mapping[str, SegmentSummary]  # by path; only some
-
-
 def create_log(
     file_system: FileSystem,
     pool: DescriptorPool,
@@ -124,13 +90,16 @@ def create_log(
     now_ms: int,
     rebuilt: RebuiltFiles | None = None,
 ) -> PartitionLog:
-    """Creates an empty log. The topic id is written first, because a folder without one is not a log (rule 24).
+    """Creates an empty log. It does not wait for the disk: the first flush syncs the topic id and the state file.
 
     :raises OSError: the disk failed.
     """
     file_system.make_folder(place.directory)
     write_topic_id(file_system, place.directory, place.topic_id)
     storage = LogStorage(place.topic_partition, place.directory, file_system, pool, rebuilt)
+    # The generation begins at the time, so that files of an earlier log of this partition count as old ones.
+    state = LogState(storage, StoredState(place.topic_id, place.topic_partition.partition, generation=now_ms))
+    state.write(state.stored)
     segment = Segment(file_system, pool, place.directory, 0, config, now_ms)
     segment.create()
     start = Offset(0)
@@ -138,9 +107,8 @@ def create_log(
     snapshots = ProducerSnapshots(file_system, place.directory, [], storage.note_rebuilt)
     find_markers = partial(snapshots.aborts_in, rows)
     aborted = AbortedTransactions(file_system, place.directory, find_markers, storage.note_rebuilt)
-    gaps = OffsetGaps(file_system, place.directory)
-    parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, start, start, start, gaps)
-    return PartitionLog(storage, place.topic_id, config, parts)
+    parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, start, start, start, state)
+    return PartitionLog(storage, config, parts)
 
 
 def load_log(
@@ -153,39 +121,33 @@ def load_log(
     now_ms: int,
     rebuilt: RebuiltFiles | None = None,
     set_aside: Callable[[LogPlace, Tail], None] | None = None,
-    listing: Listing | None = None,
+    files: LogFiles | None = None,
 ) -> PartitionLog:
     """Opens the log in `place.directory`. `set_aside` is called before records are cut off.
 
     :raises OSError: the disk failed.
     """
     storage = LogStorage(place.topic_partition, place.directory, file_system, pool, rebuilt)
-    listing = listing or Listing(file_system.list_folder(place.directory), {})
-    if complete_swaps(file_system, place.directory, listing.names, config, now_ms):
-        listing = Listing(file_system.list_folder(place.directory), {})
-    loader = _Loader(storage, place, config, last_run, now_ms, set_aside, listing)
+    files = files or LogFiles(file_system, place.directory, place.topic_partition)
+    loader = LogLoader(storage, place, config, last_run, now_ms, set_aside, files)
     parts = loader.load()
-    log = PartitionLog(storage, place.topic_id, config, parts)
-    if loader.has_old_segments:
-        log.presumed_id.note_old_segments()
+    log = PartitionLog(storage, config, parts)
     log.damage.load(parts.damage)
+    for segment in parts.segments:  # an open log knows its files by their first batches
+        if segment.summary is not None:
+            segment.first_batch = segment.summary.first_batch
+        elif segment.size and segment.intact_until(-1):
+            segment.first_batch = segment.pread_if_possible(0, HEADER_SIZE)
+    log.internals.summaries.write_missing()
     for segment in parts.segments:
-        learn_first_batch(segment)
-        if segment.summary is None and segment is not parts.segments.active:
-            log.small_files.summarize(segment)
         segment.unload_indexes()  # there may be thousands of unused logs
         segment.adopt(pool)
     return log
 
 
-@lru_cache(maxsize=256)  # thousands of small logs have the same names
-def _parse_name(name: str) -> tuple[int | None, str, str, bool]:
-    """Returns the offset in a file's name, its suffix, the name of its segment, and whether it is a leftover."""
-    stem, dot, rest = name.partition(".")
-    return offset_named(stem), dot + rest, stem + LOG_SUFFIX, name.endswith(LEFTOVER_SUFFIXES)
+class LogLoader:
+    """One start of one log. All methods raise OSError if the disk fails."""
 
-
-class _Loader:
     def __init__(
         self,
         storage: LogStorage,
@@ -194,46 +156,38 @@ class _Loader:
         last_run: LastRun,
         now_ms: int,
         set_aside: Callable[[LogPlace, Tail], None] | None,
-        listing: Listing,
+        files: LogFiles,
     ) -> None:
         self._storage = storage
         self._file_system = file_system = storage.file_system
         # Several threads load logs, but only the event loop's thread may close files that belong to the broker's pool.
         self._pool = DescriptorPool(_OPEN_WHILE_LOADING)
         self._place = place
+        self._name = place.topic_partition
         self._config = config
         self._last_run = last_run
         self._now_ms = now_ms
         self._set_aside = set_aside
         self._unsynced_from = None if last_run.clean or last_run.kept_power else last_run.recovery_point
-        self._mark = TruncationMark(file_system, place.directory)
-        self._was_marked = self._mark.is_left()
-        self._names = set(listing.names)
-        self._summaries = dict(listing.summaries)
-        self._offsets = self._tidy(listing.names)
-        self._gaps = OffsetGaps(file_system, place.directory)
-        if (damage := self._gaps.load(self._names, prefers_copy=not last_run.had_no_summaries)) is not None:
-            storage.note_rebuilt(damage, "its copy")
-        self._checkpoint_damage: CorruptFileError | None = None
-        self._checkpoint = self._read_epochs()
-        self._epochs_on_disk = () if self._checkpoint is None else self._checkpoint.entries
-        self._epochs_owed = False  # the checkpoint differs from the cache, and the next append must write it
-        self._segments = [self._segment(base) for base in self._offsets[LOG_SUFFIX]]
-        foreign_end = self._take_foreign_end()
-        if not self._gaps.allowed:
-            self._restore_gaps()
-        self._start_mark = StartMark(file_system, place.directory)
+        self._is_id_presumed = files.is_id_presumed
+        self._has_swapped = complete_swaps(file_system, place.directory, files.names, config, now_ms)
+        self._files = files = LogFiles(file_system, place.directory, self._name) if self._has_swapped else files
+        files.remove_leftovers()
+        self._epochs = EpochCheckpoint(storage, last_run)
+        self._segments = [self._segment(base) for base in files.offsets[LOG_SUFFIX]]
+        self._check = FileCheck(storage, place.topic_id, files, self._segments, last_run)
+        self._check.sort_out(self._epochs.cache)
+        self._state = self._open_state()
         self._start = self._find_start()
         self._end_offset = self._segments[0].base_offset
-        snapshots = self._offsets[SNAPSHOT_SUFFIX]
-        self._was_at = max(snapshots[-1:] + self._offsets[SUMMARY_SUFFIX][-1:], default=0)
+        snapshots = files.offsets[SNAPSHOT_SUFFIX]
         self._snapshots = ProducerSnapshots(file_system, place.directory, snapshots, storage.note_rebuilt)
         self._aborted = AbortedTransactions(file_system, place.directory, lambda _: (), storage.note_rebuilt)
         self._recovery = SegmentRecovery(
             self._segments,
             self._snapshots,
-            self._checkpoint,
-            gaps_end=self._gaps.cleaned_by if self._gaps.allowed else None,
+            self._epochs.cache,
+            gaps_end=self._check.gaps_end,
             log_start_offset=self._start,
             unsynced_from=self._unsynced_from,
         )
@@ -241,14 +195,14 @@ class _Loader:
         self._scanned: dict[int, ScannedSegment] = {}  # by base offset
         self._aborts_loaded: set[int] = set()
         self._shortening: Shortening | None = None
-        self._reached: int = last_run.recovery_point  # a checksum says that the log once went this far
-        self._replaced: set[int] = set()  # base offsets of segments whose file was not even an old version of them
-        self.has_old_segments = False
-        self._set_foreign_end_aside(foreign_end)
 
     def load(self) -> LogParts:
-        epochs = self._recover_and_look_for_old_segments()
-        segments, start, last_run = self._segments, self._start, self._last_run
+        """Recovers the log, and returns its parts."""
+        segments, start, last_run, offsets = self._segments, self._start, self._last_run, self._files.offsets
+        was_truncated = self._state.stored.truncation_pending
+        if self._check.lost_end is not None:
+            self._shorten(f"{self._check.lost_end} was not its own segment")
+        epochs = self._recover()
         if start > self._end_offset:
             # Everything that is left lies below the log start, and must stay hidden.
             logger.warning("log_below_start partition=%s end=%d start=%d", self._name, self._end_offset, start)
@@ -256,23 +210,25 @@ class _Loader:
             segments[:] = [self._new_segment(start)]
             self._shorten(f"it ended at offset {self._end_offset}, below its start")
             self._end_offset = start
-        self._start_mark.loaded(start)
         end = Offset(self._end_offset)
-        if self._was_at > end:
-            self._shorten(f"there are files for offset {self._was_at}")
+        if (was_at := max(offsets[SNAPSHOT_SUFFIX][-1:] + offsets[SUMMARY_SUFFIX][-1:], default=0)) > end:
+            self._shorten(f"there are files for offset {was_at}")
         rows = SegmentList(segments)
         self._aborted.find_markers = partial(self._snapshots.aborts_in, rows)
         is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
-        cache = self._settle_epochs(epochs, start, end, clean=is_synced)
+        unread = (each for each in segments if each.base_offset not in self._scanned)
+        below = partial(epochs_below, self._runs, unread, self._check.gaps_end is not None)
+        cache = self._epochs.settle(epochs, start, end, below, is_synced=is_synced)
+        self._settle_state(end, cache)
         found = tuple(each for scanned in self._scanned.values() for each in scanned.ranges)
         ranges = [each for each in found if each.end_offset > max(each.first_offset, start)]
         aborts_unknown = self._settle_aborts(rows, end)
         producers, unknown_from = self._producers(rows, end, found)
         self._snapshots.keep_only({segment.base_offset for segment in segments})
         recovery_point = end if is_synced else min(last_run.recovery_point, end)
-        if self._was_marked or ranges:
+        if was_truncated or ranges:
             self._sync_from(rows.containing(recovery_point - 1).base_offset)
-        self._mark.clear(self._now_ms if self._was_marked else None)
+        self._state.set_truncation_pending(False)
         return LogParts(
             rows,
             cache,
@@ -282,35 +238,76 @@ class _Loader:
             start,
             end,
             end if ranges else recovery_point,  # or a later start might take the damage for that of a power cut
-            self._gaps,
+            self._state,
             self._shortening,
-            self._epochs_owed,
-            epochs_unsynced=not is_synced and bool(self._epochs_on_disk),
-            start_mark=self._start_mark,
-            damage=FoundDamage(found, unknown_from, aborts_unknown, DAMAGE_FILE in self._names),
+            self._epochs.is_owed,
+            epochs_unsynced=not is_synced and bool(self._epochs.on_disk),
+            damage=FoundDamage(found, unknown_from, aborts_unknown, DAMAGE_FILE in self._files.names),
         )
 
-    @property
-    def _name(self) -> TopicPartition:
-        return self._place.topic_partition
+    # -- the state file
 
-    # -- the files
+    def _open_state(self) -> LogState:
+        """A file that is lost or old stays as it is until `_settle_state`, so a killed start finds the same again."""
+        check = self._check
+        stored = check.stored or StoredState(self._place.topic_id, self._name.partition, generation=self._now_ms)
+        if check.state is not State.CURRENT:
+            stored = stored._replace(truncation_pending=True)  # nobody knows
+        return LogState(self._storage, stored)
 
-    def _tidy(self, names: Sequence[str]) -> defaultdict[str, list[int]]:
-        """Removes files that were being deleted or were half written, and those of a segment that is gone. Returns the
-        offsets in the names of all files, also of these, in order and by suffix.
-        """
-        offsets = defaultdict[str, list[int]](list)
-        for name in sorted(names):
-            offset, suffix, segment_name, is_leftover = _parse_name(name)
-            if offset is not None:
-                offsets[suffix].append(offset)
-            elif suffix == LOG_SUFFIX:
-                logger.warning("log_file_ignored partition=%s name=%r", self._name, name)
-            if is_leftover or (suffix in _COMPANION_SUFFIXES and segment_name not in self._names):
-                remove_if_present(self._file_system, f"{self._place.directory}/{name}")
-                self._names.remove(name)
-        return offsets
+    def _settle_state(self, end: Offset, epochs: EpochCache) -> None:
+        check, state = self._check, self._state
+        verdict, stored = decide(check.log_facts(end)), state.stored._replace(topic_id=self._place.topic_id)
+        if verdict is not Verdict.TRUST and check.state is not State.CURRENT and check.gaps_end is not None:
+            # Assume the worst: compaction has reached the log end, and removed every committed tombstone and marker.
+            if end >= stored.cleaned_by:
+                stored = stored._replace(cleaned_by=end, cleaned_by_epoch=epochs.epoch_for_offset(end - 1) or 0)
+            committed = self._last_run.committed or 0
+            removed_below = min(end, committed) if committed > self._start else end
+            stored = stored._replace(removed_below=removed_below, copied_clean_below=0)
+        if verdict is Verdict.SET_ASIDE:
+            logger.error("old_segments_found folder=%s", self._place.directory)
+            stored = stored._replace(doubt=Doubt.OLD_SEGMENTS)
+        elif self._is_id_presumed:
+            stored = stored._replace(doubt=Doubt.PRESUMED_ID)
+        has_changed = self._has_swapped or self._shortening is not None or check.state is not State.CURRENT
+        if has_changed and check.newest is not None:
+            stored = stored._replace(generation=check.newest.generation + 1)
+        if has_changed or stored != state.stored or not self._files.state.is_intact:
+            state.store_if_space(stored)
+        if not self._files.state.is_intact or verdict is Verdict.REBUILD:
+            self._storage.note_rebuilt(f"{state.path} is damaged, old or missing", "the other files")
+        if state.explained_to < self._start:  # otherwise the next checkpoint would pass for an explanation
+            logger.warning("log_start_unexplained folder=%s start=%d", self._place.directory, self._start)
+            state.store_log_start(self._start)
+
+    def _find_start(self) -> Offset:
+        """Returns the log start. If the first segments are missing, an empty one takes their place."""
+        segments, last_run, state = self._segments, self._last_run, self._state
+        marked = state.stored.log_start_offset
+        # The epoch checkpoint is cut whenever the log start moves, so it may be ahead of the directory's checkpoint.
+        by_epochs = max((entry.start_offset for entry in self._epochs.on_disk[:1]), default=0)
+        known: int | None = last_run.log_start_offset
+        has_witness = known is not None or self._check.stored is not None or bool(self._epochs.on_disk)
+        if known is None:
+            # A log start that is too high would delete records on every replica, so two files must confirm it.
+            known = sorted((last_run.deleted_below, marked, by_epochs))[1]
+        if not state.is_start_unexplained:  # a start that moves without deleting a segment may only be checkpointed
+            state.explained_to = max(state.explained_to, known)
+        # The state file alone hides no record: the deletion that it announces may not have begun.
+        known = max(known, min(marked, segments[0].base_offset) if segments else marked)
+        if not segments:
+            segments.append(self._new_segment(known))
+        first, start = segments[0].base_offset, max(known, by_epochs, last_run.deleted_below)
+        if start < first and has_witness:
+            # A full disk may have its segments deleted although the state file could not be written.
+            is_deleted = any(start <= base < first for base in self._files.offsets[LOG_SUFFIX + DELETED_SUFFIX])
+            if not is_deleted or last_run.clean or self._check.gaps_end is not None:
+                segments.insert(0, self._new_segment(start))
+                return Offset(start)
+        return Offset(max(known, first))
+
+    # -- the segments
 
     def _segment(self, base_offset: int) -> Segment:
         segment = Segment(self._file_system, self._pool, self._place.directory, base_offset, self._config, self._now_ms)
@@ -324,135 +321,29 @@ class _Loader:
         segment.size = 0
         return segment
 
-    def _summary(self, segment: Segment) -> SegmentSummary | CorruptFileError:
-        """Returns the summary under this segment's name, or what is wrong with it."""
-        path = segment.summary_path
-        if not self._has(path):
-            return CorruptFileError(f"{path} is missing")
-        try:
-            if path not in self._summaries:
-                self._summaries[path] = read_summary(self._file_system, path)
-        except CorruptFileError as error:
-            return error
-        return self._summaries[path]
-
-    def _take_foreign_end(self) -> list[Segment]:
-        """Takes the last segments out of the list if they are another log's."""
-        last_run, segments = self._last_run, self._segments
-        accompanied = {*self._offsets[INDEX_SUFFIX], *self._offsets[SNAPSHOT_SUFFIX]}
-        end = ForeignEnd(
-            self._summary, self._is_foreign, accompanied, last_run.recovery_point, last_run.clean, self._gaps.allowed
-        )
-        foreign = segments[end.own_count(segments) :]
-        del segments[len(segments) - len(foreign) :]
-        return foreign
-
-    def _set_foreign_end_aside(self, foreign: Sequence[Segment]) -> None:
-        for segment in foreign:
-            self._snapshots.remove_between(segment.base_offset, segment.base_offset + 1)
-            if segment.size:
-                summary = self._summary(segment)
-                topic_id = summary.topic_id if isinstance(summary, SegmentSummary) else self._place.topic_id
-                set_file_aside(self._storage, segment, topic_id, 0)
-        if foreign:
-            self._remove(foreign)
-            self._shorten(f"{foreign[0].path} was not its own segment")
-
-    def _restore_gaps(self) -> None:
-        """The marker of the gaps may be lost with its copy. Batches are read only if another file hints at compaction,
-        or none is left that could.
-        """
-        directory, has_marks = self._place.directory, REMOVAL_MARKS in self._names
-        reads_all = has_marks or not (self._offsets[SUMMARY_SUFFIX] or LEADER_EPOCH_CHECKPOINT in self._names)
-        suspects, end_offset = set[int](), None
-        for segment in self._segments:
-            summary, end_offset = self._summary(segment), None
-            if isinstance(summary, SegmentSummary) and summary.size == segment.size:
-                if summary.base_offset != segment.base_offset or self._is_foreign(summary):
-                    continue
-                end_offset = summary.end_offset
-                if summary.lacks_records:
-                    suspects.add(segment.base_offset)
-            if reads_all:
-                suspects.add(segment.base_offset)
-        if suspects:
-            restore_gaps(self._gaps, self._segments, suspects, end_offset)
-        if self._gaps.allowed:
-            self._storage.note_rebuilt(f"{directory}/{OFFSET_GAPS} and its copy are missing")
-        elif has_marks:  # they mean nothing without gaps, and each start would read the log again
-            remove_if_present(self._file_system, f"{directory}/{REMOVAL_MARKS}")
-
-    def _find_start(self) -> Offset:
-        """Returns the log start. If the first segments are missing, an empty one takes their place."""
-        segments, last_run = self._segments, self._last_run
-        known = self._start_mark.load(
-            self._names, last_run.log_start_offset, segments[0].base_offset if segments else None
-        )
-        if not segments:
-            segments.append(self._new_segment(known or 0))
-        first = segments[0].base_offset
-        # The epoch checkpoint is cut whenever the log start moves, so it may be ahead of the folder's checkpoint.
-        starts = [entry.start_offset for entry in self._epochs_on_disk[:1]] + ([] if known is None else [known])
-        start = max(*starts, last_run.deleted_below) if starts else first
-        if start < first:
-            # A full disk may have its segments deleted before even a mark can be written.
-            is_deleted = any(start <= base < first for base in self._offsets[LOG_SUFFIX + DELETED_SUFFIX])
-            if not is_deleted or last_run.clean or self._gaps.allowed:
-                segments.insert(0, self._new_segment(start))
-                return Offset(start)
-        return Offset(max(known or 0, first))
-
-    # -- the segments
-
-    def _recover_and_look_for_old_segments(self) -> EpochVerdict:
-        if not self._gaps.allowed:
-            return self._recover()
-        summaries = {
-            segment.base_offset: summary
-            for segment in self._segments
-            if isinstance(summary := self._summary(segment), SegmentSummary)
-            and summary.base_offset == segment.base_offset
-            and not self._is_foreign(summary)
-        }
-        if has_joined_segment(self._segments, summaries):
-            self.has_old_segments = True
-            # At once, because recovery removes the summary that shows it.
-            PresumedId(self._file_system, self._place.directory).note_old_segments()
-        named = {*self._offsets[INDEX_SUFFIX], *self._offsets[SUMMARY_SUFFIX]}
-        lost = lost_segments(self._segments, summaries, named, self._offsets[SNAPSHOT_SUFFIX])
-        epochs = self._recover()
-        # With known damage, the files that told of a loss are gone by now. A copy over a folder removes no summary.
-        if summaries and DAMAGE_FILE not in self._names:
-            cleaned_by = self._gaps.cleaned_by
-            lost |= self._replaced
-            self.has_old_segments |= has_uncompacted_front(self._segments, summaries, self._scanned, lost, cleaned_by)
-        return epochs
-
     def _recover(self) -> EpochVerdict:
         """Goes through the segments, cuts the log where it ends, and returns what its epochs are."""
         segments, tail = self._segments, None
         for index, segment in enumerate(segments):
             following = segments[index + 1].base_offset if segment is not segments[-1] else None
-            summary = self._own_summary(segment, following)
-            if self._trust(segment, following, summary):
+            if self._use_summary(segment, following):
                 continue
             if following is None and segment.summary is not None and segment.summary.size == segment.size:
                 following = segment.summary.end_offset
-            elif following is None and self._last_run.clean and DAMAGE_FILE in self._names and segment.size:
+            elif following is None and self._last_run.clean and DAMAGE_FILE in self._files.names and segment.size:
                 following = self._end_of_damaged(segment)
             found = self._recovery.recover(segment, following)
-            segment.remove_summary(even_if_unknown=self._has(segment.summary_path))
-            segment.counted = None if found.ranges else (segment.size, found.record_count)
+            segment.remove_summary(even_if_unknown=segment.base_offset in self._files.offsets[SUMMARY_SUFFIX])
             self._scanned[segment.base_offset] = found
             self._end_offset = max([found.end_offset, *(each.end_offset for each in found.ranges)])
-            tail = next((each for each in found.ranges if self._ends_log(segment, each)), None)
+            tail = next((each for each in found.ranges if self._ends_log(each)), None)
             self._runs += [run for run in found.runs if tail is None or run.position < tail.position]
             if tail is not None:
                 break
         tail = self._hole_at_end(tail) or tail
         latest, committed = self._last_run.latest_epoch, self._last_run.committed or 0
         damaged = [run for found in self._scanned.values() for run in found.damaged_runs]
-        epochs = decide_epochs(self._runs, self._checkpoint, latest, self._unsynced_from, committed, damaged)
+        epochs = decide_epochs(self._runs, self._epochs.cache, latest, self._unsynced_from, committed, damaged)
         if (run := epochs.cut) is not None:
             intact_to = max([self._start, *(each.end_offset for each in self._runs[: self._runs.index(run)])])
             tail = next((each for each in self._damage_after(intact_to) if each.end_offset <= run.base_offset), None)
@@ -475,78 +366,21 @@ class _Loader:
         end_offset = self._last_run.recovery_point
         return end_offset if isinstance(last, DamagedRange) and last.first_offset < end_offset else None
 
-    def _own_summary(self, segment: Segment, following: int | None) -> SegmentSummary | CorruptFileError:
-        """Returns the summary of a segment, or what is wrong with it. A file that is not this segment is set aside."""
-        path, summary = segment.summary_path, self._summary(segment)
-        if isinstance(summary, CorruptFileError) or summary.base_offset != segment.base_offset:
-            return summary
-        if self._is_foreign(summary):
-            if begins_as(segment, summary):
-                self._set_file_aside(segment, summary, following)
-            return CorruptFileError(f"{path} is that of another partition")
-        self._reached = max(self._reached, summary.end_offset)
-        end_offset = self._last_run.recovery_point if following is None and self._last_run.clean else following
-        known = LogKnowledge(end_offset, self._checkpoint, self._gaps.cleaned_by, is_last=following is None)
-        kept = believable_bytes(self._file_system, segment, segment.size, summary, known)
-        if kept < segment.size:
-            self._set_file_aside(segment, summary, following, kept)
-        return summary
-
-    def _is_foreign(self, summary: SegmentSummary) -> bool:
-        place = self._place
-        is_id_certain = self._last_run.latest_epoch is not None  # the folder's checkpoint has it too
-        is_other_topic = summary.topic_id != place.topic_id and not (
-            is_damaged_id(summary.topic_id, place.topic_id)
-            or summary.topic_id == placeholder_id(place.topic_partition.topic)
-        )
-        return summary.partition != place.topic_partition.partition or (is_id_certain and is_other_topic)
-
-    def _set_file_aside(self, segment: Segment, summary: SegmentSummary, following: int | None, kept: int = 0) -> None:
-        """The snapshot of the same name may have come with it."""
-        self._snapshots.remove_between(segment.base_offset, segment.base_offset + 1)
-        set_file_aside(self._storage, segment, summary.topic_id, kept)
-        segment.size = kept
-        if not kept and (self._is_foreign(summary) or not summary.lacks_records):
-            self._replaced.add(segment.base_offset)
-        if following is None:
-            self._shorten(f"{segment.path} was not its own segment")
-
-    def _hole_at_end(self, tail: DamagedRange | None) -> DamagedRange | None:
-        """Returns damage that no intact batch follows, unless it is known how far the log went, and in which epochs.
-        The name of an empty file proves neither, and a log that only seems long must not win an election (rule 37).
-        """
-        intact_to = max([self._start, *(run.end_offset for run in self._runs[-1:])])
-        end_offset = self._end_offset if tail is None else tail.first_offset
-        if end_offset <= intact_to:
-            return None
-        latest, last = self._last_run.latest_epoch, None if self._checkpoint is None else self._checkpoint.latest_epoch
-        has_epochs = last is not None and (latest is None or latest.start_offset >= end_offset or latest.epoch <= last)
-        if has_epochs and end_offset <= self._reached:
-            return next((each for each in self._damage_after(intact_to) if self._is_from_power_cut(each)), None)
-        return next(self._damage_after(intact_to), None)
-
-    def _damage_after(self, offset: int) -> Iterator[DamagedRange]:
-        return (each for found in self._scanned.values() for each in found.ranges if each.end_offset > offset)
-
-    def _has(self, path: str) -> bool:
-        return path.rpartition("/")[2] in self._names
-
-    def _trust(self, segment: Segment, following: int | None, summary: SegmentSummary | CorruptFileError) -> bool:
+    def _use_summary(self, segment: Segment, following: int | None) -> bool:
         """Returns True if a segment need not be read. `following` is the base offset of the next one."""
         last_run = self._last_run
         if not last_run.clean and (following is None or following > last_run.recovery_point):
             return False
+        if not segment.size and segment.base_offset not in self._files.offsets[SUMMARY_SUFFIX]:
+            if following is None:
+                segment.start_indexes()
+                self._end_offset = segment.base_offset
+            return following is None
         try:
-            path = segment.summary_path
-            if not self._has(path) and not segment.size:
-                return following is None and self._trust_empty(segment)
-            if isinstance(summary, CorruptFileError):
-                raise summary
-            if summary.base_offset != segment.base_offset or following not in (None, summary.end_offset):
+            summary = self._check.usable_summary(segment)
+            if summary is None or following not in (None, summary.end_offset):
                 return False
             if following is None and summary.size < segment.size:  # it is from an earlier stop
-                return False
-            if summary.size == segment.size and is_outdated(segment, summary, self._checkpoint, self._gaps):
                 return False
             segment.summary = summary
             self._aborted.load(segment.base_offset, summary.end_offset, summary.aborts_checksum)
@@ -558,33 +392,48 @@ class _Loader:
         except CorruptFileError as error:
             self._storage.note_rebuilt(error)
             return False
-        segment.counted = (summary.size, summary.record_count)
         segment.set_largest(summary.largest_timestamp, summary.largest_offset)
         self._runs += runs_of(summary.epochs, summary.end_offset)
         self._end_offset = summary.end_offset
         return True
 
-    def _trust_empty(self, segment: Segment) -> bool:
-        segment.start_indexes()
-        self._end_offset = segment.base_offset
-        return True
+    # -- damage
 
-    def _ends_log(self, segment: Segment, damage: DamagedRange) -> bool:
-        """True if the log must be cut here, and False for damage inside it."""
-        if damage.first_offset == damage.end_offset:  # nothing intact follows, or these bytes stand for no offset
-            return segment is self._segments[-1] or self._is_unsynced(damage)
-        committed = self._last_run.committed
-        return committed is not None and damage.end_offset >= committed and self._is_from_power_cut(damage)
+    def _hole_at_end(self, tail: DamagedRange | None) -> DamagedRange | None:
+        """Returns the range at which the log must be cut, among those that no intact batch follows."""
+        intact_to = max([self._start, *(run.end_offset for run in self._runs[-1:])])
+        end_offset = self._end_offset if tail is None else tail.first_offset
+        if end_offset <= intact_to:
+            return None
+        latest, last = self._last_run.latest_epoch, max((each.epoch for each in self._epochs.on_disk), default=None)
+        has_epochs = last is not None and (latest is None or latest.start_offset >= end_offset or latest.epoch <= last)
+        summarized = (each.end_offset for each in self._check.summaries.values())
+        is_known = has_epochs and end_offset <= max([self._last_run.recovery_point, *summarized])
+        holes = self._damage_after(intact_to)
+        return next((each for each in holes if self._ends_log(each, is_last=True, is_end_known=is_known)), None)
 
-    def _is_from_power_cut(self, damage: DamagedRange) -> bool:
-        if damage.end_offset <= self._start or not self._is_unsynced(damage):
-            return False  # a power cut may bring back some of the segments that retention has deleted
+    def _damage_after(self, offset: int) -> Iterator[DamagedRange]:
+        return (each for found in self._scanned.values() for each in found.ranges if each.end_offset > offset)
+
+    def _ends_log(self, damage: DamagedRange, *, is_last: bool = False, is_end_known: bool = True) -> bool:
+        """True if the log must be cut at this damage."""
         segment = next(each for each in self._segments if each.base_offset == damage.segment)
-        offsets = None if self._gaps.allowed else range(damage.first_offset, damage.end_offset)
-        return not self._is_bit_flip(segment, damage.position, damage.end_position, offsets)
-
-    def _is_unsynced(self, damage: DamagedRange) -> bool:
-        return self._unsynced_from is not None and damage.first_offset >= self._unsynced_from
+        offsets, committed = range(damage.first_offset, damage.end_offset), self._last_run.committed
+        is_unsynced = self._unsynced_from is not None and damage.first_offset >= self._unsynced_from
+        if offsets and damage.end_offset <= self._start:
+            is_unsynced = False  # a power cut may bring back some of the segments that retention has deleted
+        expected = offsets if self._check.gaps_end is None else None
+        facts = DamageFacts(
+            has_offsets=bool(offsets),
+            is_in_last_segment=segment is self._segments[-1],
+            is_unsynced=is_unsynced,
+            is_bit_flip=bool(is_unsynced and offsets)
+            and self._is_bit_flip(segment, damage.position, damage.end_position, expected),
+            is_last=is_last,
+            is_end_known=is_end_known,
+            committed_may_follow=committed is None or damage.end_offset < committed,
+        )
+        return decide(facts) is Verdict.CUT
 
     def _is_bit_flip(self, segment: Segment, position: int, end_position: int, offsets: range | None = None) -> bool:
         size = end_position - position
@@ -642,7 +491,7 @@ class _Loader:
 
     def _remove(self, segments: Sequence[Segment]) -> None:
         if segments:
-            self._mark.set()
+            self._state.set_truncation_pending(True)
             for segment in reversed(segments):
                 segment.remove_summary(even_if_unknown=True)
                 segment.remove()
@@ -651,7 +500,7 @@ class _Loader:
             self._file_system.sync_folder(self._place.directory)
 
     def _cut_back(self, segment: Segment, position: int, end_offset: int) -> None:
-        self._mark.set()
+        self._state.set_truncation_pending(True)
         segment.cut_at(position, end_offset)
         self._file_system.sync(segment.descriptor())
 
@@ -660,7 +509,7 @@ class _Loader:
         directory = self._place.directory
         for name in self._file_system.list_folder(directory):
             offset = offset_named(name.partition(".")[0])
-            if name.endswith((LOG_SUFFIX, *_INDEX_SUFFIXES)) and offset is not None and offset >= first_offset:
+            if name.endswith((LOG_SUFFIX, *INDEX_SUFFIXES)) and offset is not None and offset >= first_offset:
                 sync_file(self._file_system, f"{directory}/{name}")
         self._file_system.sync_folder(directory)
 
@@ -670,7 +519,7 @@ class _Loader:
         """Replaces the indexes that were not loaded. Returns the offsets where damage may hide abort markers."""
         unknown: list[int] = []
         ends = dict(zip((segment.base_offset for segment in rows), rows.ends(end), strict=True))
-        self._aborted.discard_unloaded(self._offsets[TRANSACTION_INDEX_SUFFIX])
+        self._aborted.discard_unloaded(self._files.offsets[TRANSACTION_INDEX_SUFFIX])
         for base_offset, found in self._scanned.items():
             if base_offset in self._aborts_loaded:
                 continue
@@ -695,68 +544,3 @@ class _Loader:
     def _stop_replay(self, damage: DamagedRange, _: int) -> None:
         if damage.end_offset > self._start:
             raise DamagedBatchError(damage.reason)
-
-    def _read_epochs(self) -> EpochCache | None:
-        try:
-            entries = read_epochs(self._file_system, f"{self._place.directory}/{LEADER_EPOCH_CHECKPOINT}")
-        except CorruptFileError as error:
-            self._checkpoint_damage = error
-            return None
-        return EpochCache(entries) if entries else None  # an empty one says nothing: batches may be left
-
-    def _settle_epochs(self, verdict: EpochVerdict, start: Offset, end: Offset, *, clean: bool) -> EpochCache:
-        """Makes the epoch cache match the content of the log. If all records were deleted, the last epoch stays, as it
-        does while the log is open. It tells a new leader whether this replica ends with the leader's history (rule 12).
-        """
-        cache, path = verdict.cache, f"{self._place.directory}/{LEADER_EPOCH_CHECKPOINT}"
-        known = cache.entries
-        if not known or start < known[0].start_offset:  # the log start was not in a checkpoint yet
-            cache = self._epochs_below(known[0].start_offset if known else end)
-            for entry in known:
-                cache.assign(*entry)
-        last = cache.latest_epoch
-        noted = self._last_run.latest_epoch
-        if start == end and noted is not None and noted.start_offset == end and (last is None or clean):
-            last = noted.epoch  # no batch shows it
-        cache.truncate_from_end(end)
-        cache.truncate_from_start(start)
-        if start == end > 0 and cache.latest_epoch is None and last is not None:
-            cache.assign(last, end)
-        entries = cache.entries
-        if self._checkpoint_damage is not None or (verdict.is_rebuilt and entries and self._unsynced_from is None):
-            self._storage.note_rebuilt(self._checkpoint_damage or f"{path} is missing or does not fit the batches")
-        if clean and entries and entries == self._epochs_on_disk[:-1]:
-            # A leader had not appended in its last epoch. The last broker to stop leads everything in that way, and a
-            # sync for each log would take most of its start. Another start would remove that epoch again.
-            self._epochs_owed = True
-        elif entries != self._epochs_on_disk or self._checkpoint_damage is not None:
-            try:
-                write_epochs(self._file_system, path, entries)
-            except OSError as error:
-                if not is_out_of_space(error):
-                    raise
-                logger.warning("epoch_checkpoint_left_for_later path=%s error=%s", path, error)
-                self._epochs_owed = True
-        return cache
-
-    def _epochs_below(self, limit: int) -> EpochCache:
-        """Returns the epochs of the batches that begin below `limit`. A summary lacks those below the log start of its
-        time, so their headers are read.
-        """
-        runs = [run for run in self._runs if run.base_offset < limit]
-        known_from = min(runs[0].after if runs else limit, limit)
-        earlier: list[EpochRun] = []
-        for segment in self._segments:
-            if segment.base_offset < known_from and segment.base_offset not in self._scanned:
-                after = segment.base_offset
-                items = self._recovery.scan_of(segment, None).run()
-                for header in (each.header for each in items if isinstance(each, IntactBatch)):
-                    if header.base_offset >= known_from:
-                        break
-                    epoch = header.partition_leader_epoch
-                    if epoch >= 0 and (not earlier or epoch != earlier[-1].epoch):
-                        earlier.append(EpochRun(epoch, after, header.base_offset, header.next_offset))
-                    after = header.next_offset
-                    if earlier:
-                        earlier[-1].end_offset = after
-        return epochs_of(earlier + runs)

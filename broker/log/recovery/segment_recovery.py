@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from ....proto.identifiers import Offset
 from ....proto.records.batch import TRANSACTIONAL_FLAG
 from ..epoch_cache import EpochCache
-from ..offset_gaps import OffsetGaps, lacks_records
 from ..producers.open_transactions import AbortMarker
 from ..producers.producer_snapshots import ProducerSnapshots, replay_batch
 from ..producers.producer_state import ProducerStates
+from ..segments.batch_run import lacks_records
 from ..segments.segment import Segment
 from ..segments.segment_scan import DamagedRange, IntactBatch, SegmentScan
 from .epoch_recovery import EpochRun
@@ -26,7 +25,6 @@ class ScannedSegment:
     """What was found in one segment."""
 
     end_offset: int  # of its last intact batch
-    record_count: int = 0
     runs: list[EpochRun] = field(default_factory=list)
     ranges: list[DamagedRange] = field(default_factory=list)
     damaged_runs: list[EpochRun] = field(default_factory=list)  # one for each header that is left in the ranges
@@ -34,30 +32,12 @@ class ScannedSegment:
     aborts_unknown_from: int | None = None  # damage has hidden batches of transactions that may end here
 
 
-def restore_gaps(
-    gaps: OffsetGaps, segments: Sequence[Segment], suspects: Container[int], log_end_offset: int | None
-) -> None:
-    """Allows gaps if a segment whose base offset is in `suspects` was compacted. Compaction may then have reached the
-    end of the log. `log_end_offset` is None unless a summary tells it.
-
-    :raises OSError: the disk failed.
-    """
-    bounds = list(zip(segments, [*(each.base_offset for each in segments[1:]), log_end_offset], strict=False))
-    if not any(_was_compacted(segment, end) for segment, end in bounds if segment.base_offset in suspects):
-        return
-    for segment, end_offset in reversed(bounds):
-        whole = (each.header for each in _scan_with_gaps(segment, end_offset) if isinstance(each, IntactBatch))
-        if last := deque(whole, maxlen=1):
-            gaps.allow(last[0].next_offset, last[0].partition_leader_epoch)
-            return
-
-
-def _was_compacted(segment: Segment, end_offset: int | None) -> bool:
+def was_compacted(segment: Segment, end_offset: int | None) -> bool:
     """True if a batch has lost records, or there is a gap that no damage explains: intact batches, or the segment's
     bounds, are on both sides of the batch after it. An empty batch may stand for offsets that were given up.
     """
     expected, follows_gap = segment.base_offset, False
-    for each in _scan_with_gaps(segment, end_offset):
+    for each in SegmentScan(segment.pread, segment.size, base_offset=expected, end_offset=end_offset, gaps=True).run():
         if isinstance(each, DamagedRange):
             expected, follows_gap = each.end_offset, False
         elif follows_gap or (each.header.record_count and lacks_records(each.header)):
@@ -65,11 +45,6 @@ def _was_compacted(segment: Segment, end_offset: int | None) -> bool:
         else:
             expected, follows_gap = each.header.next_offset, each.header.base_offset > expected
     return follows_gap and expected == end_offset
-
-
-def _scan_with_gaps(segment: Segment, end_offset: int | None) -> Iterator[IntactBatch | DamagedRange]:
-    base_offset = segment.base_offset
-    return SegmentScan(segment.pread, segment.size, base_offset=base_offset, end_offset=end_offset, gaps=True).run()
 
 
 class SegmentRecovery:
@@ -135,7 +110,6 @@ class SegmentRecovery:
                 run_limit = self._next_boundary(base_offset)
                 found.runs.append(run)
             run.batches += 1
-            found.record_count += header.record_count
             run.end_offset = found.end_offset = last_offset + 1
             segment.note(position, header.size_bytes, last_offset, header.newest_timestamp)
             if header.attributes & TRANSACTIONAL_FLAG and header.producer_id >= 0:

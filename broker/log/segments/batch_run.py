@@ -13,7 +13,7 @@ from typing import Final
 
 from crc32c import crc32c
 
-from ....proto.records.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC_V2
+from ....proto.records.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC_V2, RecordBatchHeader
 from ....proto.value import Value
 from ..epoch_cache import EpochCache
 
@@ -101,3 +101,8 @@ def trim_run(
         if size_left > position:
             return Trimmed(start, position, next_offset, 0, "it ends inside its header")
     return Trimmed(start, position, next_offset, 0, "")
+
+
+def lacks_records(header: RecordBatchHeader) -> bool:
+    """True if compaction removed records of this batch."""
+    return header.record_count <= header.last_offset_delta

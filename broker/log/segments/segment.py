@@ -11,7 +11,6 @@ from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_
 from ....proto.records.batch import HEADER_SIZE, Buffer, RecordBatchHeader, batches, parse_header
 from ..errors import CorruptFileError, DamagedBatchError
 from ..log_config import LogConfig
-from ..offset_gaps import OffsetGaps
 from .descriptor_pool import DescriptorPool
 from .offset_index import OffsetIndex
 from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for those who append
@@ -80,7 +79,6 @@ class Segment:
         "_pins",
         "_pool",
         "base_offset",
-        "counted",
         "damage",
         "first_batch",
         "indexes_unloaded",
@@ -130,7 +128,6 @@ class Segment:
         self.lacks_timestamps = False  # the time index was made when the damage was there already
         self.summary: SegmentSummary | None = None  # as in its file, so it is old if the segment has grown since
         self.first_batch = b""  # its header, by which the log knows its own file (rule 40); empty if unknown
-        self.counted: tuple[int, int] | None = None  # (size, records at that size), if somebody has read them all
         self.indexes_unloaded = False  # an append must load them first
 
     def relocate(self, directory: str) -> None:
@@ -150,7 +147,6 @@ class Segment:
 
     def remove_summary(self, *, even_if_unknown: bool = False) -> None:
         """Call this before its batches change. :raises OSError: the disk failed."""
-        self.counted = None
         if self.summary is not None or even_if_unknown:
             remove_if_present(self._file_system, self.summary_path)
             self.summary = None
@@ -469,7 +465,7 @@ class Segment:
         """Yields the batches from `position` on, see `scan_batches`."""
         return scan_batches(self.pread, self.size, position)
 
-    def locate(self, offset: int, gaps: OffsetGaps) -> tuple[int, int] | None:
+    def locate(self, offset: int, has_gaps: bool) -> tuple[int, int] | None:
         """Returns (position, base offset) of the batch that holds `offset` or, in a gap, of the next one; None if the
         segment ends before it.
 
@@ -485,7 +481,7 @@ class Segment:
                 if header.last_offset != indexed_last or header.magic != 2:
                     raise CorruptFileError(f"{self.offset_index.path} does not fit the log at position {at}")
                 indexed_last = None
-            elif not gaps.fit(header.base_offset, expected):
+            elif header.base_offset != expected and not (has_gaps and header.base_offset > expected):
                 raise DamagedBatchError(f"base offset {header.base_offset}, not {expected}, at position {at}")
             if header.last_offset >= offset:
                 return at, header.base_offset
@@ -530,13 +526,13 @@ class Segment:
             if header.newest_timestamp > self._largest[0]:
                 self._largest = (header.newest_timestamp, header.last_offset)
 
-    def rebuild_indexes(self, gaps: OffsetGaps) -> None:
+    def rebuild_indexes(self, has_gaps: bool) -> None:
         """Rebuilds both indexes from the batches that are intact. :raises OSError: the old indexes are kept."""
         old = self.offset_index, self.time_index, self._largest, self._bytes_since_index_entry
         self.offset_index, self.time_index = self.offset_index.successor(), self.time_index.successor()
         self._forget_indexed()
         size = self.size
-        scan = SegmentScan(self.pread, size, base_offset=self.base_offset, end_offset=None, gaps=gaps.allowed)
+        scan = SegmentScan(self.pread, size, base_offset=self.base_offset, end_offset=None, gaps=has_gaps)
         try:
             for item in scan.run():
                 if isinstance(item, IntactBatch):

@@ -16,10 +16,10 @@ from ....proto.records.batch import HEADER_SIZE, parse_header
 from ..checked_file import read_checked, with_checksum
 from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
+from ..state_file import StateVersion
 
-NOT_COUNTED: Final = -1
 _VERSION: Final = 1
-_FIELDS: Final = struct.Struct(f">h16siqqq{HEADER_SIZE}s{HEADER_SIZE}sqqqIIIII")
+_FIELDS: Final = struct.Struct(f">h16siqqqqq{HEADER_SIZE}s{HEADER_SIZE}sqqIIIII")
 _EPOCH: Final = struct.Struct(">iq")
 
 
@@ -28,12 +28,13 @@ class SegmentSummary(NamedTuple):
 
     topic_id: TopicId
     partition: int
+    generation: int  # this and the next are the log's, as in its state file
+    cleaned_by: int
     base_offset: int
     end_offset: int
     size: int
     first_batch: bytes  # its header; zeros if unknown
     last_batch: bytes
-    record_count: int  # or NOT_COUNTED
     largest_timestamp: int
     largest_offset: int
     index_size: int
@@ -49,10 +50,8 @@ class SegmentSummary(NamedTuple):
         return parse_header(self.first_batch).crc
 
     @property
-    def lacks_records(self) -> bool:
-        """True if some offsets of the segment are known to have no record."""
-        is_sparse = self.record_count != NOT_COUNTED and self.record_count < self.end_offset - self.base_offset
-        return is_sparse or parse_header(self.first_batch).base_offset > self.base_offset
+    def version(self) -> StateVersion:
+        return StateVersion(self.generation, self.cleaned_by)
 
     def encode(self) -> bytes:
         """Returns the bytes of the file."""

@@ -27,7 +27,7 @@ async def fits_removals(log: PartitionLog, damaged: DamagedRange, piece: Piece) 
     open_in_piece: set[int] = set()
     _follow_transactions(piece.records, open_in_piece)
     front = Front(piece.next_offset, piece.peer.cleaned_to, bool(open_in_piece))
-    if piece.records and not may_join(front, log.removal_marks.removed_below):
+    if piece.records and not may_join(front, log.state.removed_below):
         return False
     removed_below = min(piece.peer.removed_below, piece.next_offset)
     if piece.first_offset <= log.log_start_offset or removed_below <= piece.first_offset:

@@ -99,7 +99,7 @@ class Repairs:
 
     def replace_old_segments(self, partition: Partition) -> None:
         """Call this for a leader. If its log has old segments, it hands over to a replica that has none."""
-        is_new = partition.log.presumed_id.has_old_segments and partition not in self._with_old_segments
+        is_new = partition.log.state.has_old_segments and partition not in self._with_old_segments
         if is_new and not self._is_stopped and self._may_be_replaced(partition):
             self._with_old_segments.add(partition)
             self._start(self._hand_over_old_segments(partition), f"old-segments-hand-over-{partition}")
@@ -232,13 +232,13 @@ class Repairs:
 
     def _may_be_replaced(self, partition: Partition) -> bool:
         """True while a log with old segments leads, and another may be better. If none can be, it loses its mark."""
-        leader, presumed_id = partition.leader, partition.log.presumed_id
-        if leader is None or partition.closed is not None or not presumed_id.has_old_segments:
+        leader, state = partition.leader, partition.log.state
+        if leader is None or partition.closed is not None or not state.has_old_segments:
             return False
         if partition.compaction.copied_by.issuperset(leader.state.followers):
             logger.error("old_segments_kept partition=%s", partition)
-            presumed_id.clear()
-        return presumed_id.has_old_segments
+            state.clear_doubt()
+        return state.has_old_segments
 
     async def _hand_over(self, partition: Partition) -> bool:
         """Returns True if the controllers were asked to let a replica lead that is in sync and intact."""
@@ -249,7 +249,7 @@ class Repairs:
         if not log.damage:
             others -= partition.compaction.copied_by  # they have the same old segments
         intact = {peer for peer in sorted(others) if await self._is_intact(peer, partition)}
-        if not intact or partition.leader is not leader or not (log.damage or log.presumed_id.has_old_segments):
+        if not intact or partition.leader is not leader or not (log.damage or log.state.has_old_segments):
             return False
         logger.warning(
             "damaged_leader_hands_over partition=%s epoch=%d to=%s", partition, leader.leader_epoch, sorted(intact)

@@ -28,7 +28,7 @@ def serve_range(partition: Partition | None, request: FetchRangeRequest) -> Fetc
     if partition is None or partition.closed is not None or partition.log.closed:
         return FetchRangeResponse(error_code=ErrorCode.UNKNOWN_TOPIC_ID)
     log = partition.log
-    response = FetchRangeResponse(next_offset=NONE_ID, offset_gaps=log.offset_gaps.allowed, cleaned_to=log.clean_below)
+    response = FetchRangeResponse(next_offset=NONE_ID, offset_gaps=log.state.has_gaps, cleaned_to=log.clean_below)
     try:
         if request.offset < log.log_start_offset:
             response.next_offset = log.log_start_offset
@@ -42,8 +42,8 @@ def serve_range(partition: Partition | None, request: FetchRangeRequest) -> Fetc
     epoch, end_offset = log.end_offset_for_epoch(LeaderEpoch(request.epoch))
     response.epoch_end_offset = end_offset if epoch == request.epoch else NONE_ID
     if response.offset_gaps:
-        response.removed_below = log.removal_marks.removed_below
-        response.cleaned_by = min(max(log.cleaned_to, log.cleaned_by), log.log_end_offset)
+        response.removed_below = log.state.removed_below
+        response.cleaned_by = min(max(log.compaction.cleaned_to, log.state.cleaned_by), log.log_end_offset)
         response.cleaned_by_epoch = log.epoch_cache.epoch_for_offset(response.cleaned_by - 1) or 0
     response.is_intact = not log.damage and log.failure is None
     return response

@@ -179,7 +179,7 @@ class LogStart(Enum):
 
 
 class Explanation(NamedTuple):
-    """What the leader says about records that it lacks. See `log/start_mark.py` for the first two."""
+    """What the leader says about records that it lacks. See `log/log_state.py` for the first two."""
 
     explained_to: Offset
     due_ms: int = 0

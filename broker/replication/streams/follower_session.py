@@ -159,10 +159,10 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
         position.has_lost_start = True
     position.high_watermark = partition.high_watermark
     position.confirmed_round = partition.confirmed_round
-    if log.offset_gaps.allowed:
+    if log.state.has_gaps:
         position.clean_below = log.clean_below
     if partition.compaction.recopy_reason is not None:
         position.is_recopying = True
     # An electable replica holds every committed record; see `Partition.apply_leader_response`.
-    if last_epoch is not None and log.cleaned_by > log.log_end_offset and not partition.electable:
-        position.cleaned_by, position.cleaned_by_epoch = log.cleaned_by, log.cleaned_by_epoch
+    if last_epoch is not None and log.state.cleaned_by > log.log_end_offset and not partition.electable:
+        position.cleaned_by, position.cleaned_by_epoch = log.state.cleaned_by, log.state.cleaned_by_epoch

@@ -479,13 +479,13 @@ class LeaderSession:
             if data.confirm_round:
                 self._offered[partition.key] = (position.leader_epoch, data.confirm_round)
         log = partition.log
-        if log.offset_gaps.allowed:
+        if log.state.has_gaps:
             partition.compaction.fill(data)
         if position.fetch_offset >= log.log_end_offset or not max_bytes:
             return b""
-        data.offset_gaps = log.offset_gaps.allowed
+        data.offset_gaps = log.state.has_gaps
         if data.offset_gaps:  # records past the log end were cut off by an unclean election
-            data.cleaned_by = min(max(log.cleaned_to, log.cleaned_by), log.log_end_offset)
+            data.cleaned_by = min(max(log.compaction.cleaned_to, log.state.cleaned_by), log.log_end_offset)
             data.cleaned_by_epoch = log.epoch_cache.epoch_for_offset(data.cleaned_by - 1) or 0
         try:
             return log.view(
@@ -515,8 +515,8 @@ class LeaderSession:
 def _fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
     log = partition.log
     data.log_start_offset = log.log_start_offset
-    data.explained_to = min(log.start_mark.explained_to, log.log_start_offset)
-    data.due_ms = log.start_mark.due_ms
+    data.explained_to = min(log.state.explained_to, log.log_start_offset)
+    data.due_ms = log.state.due_ms
 
 
 def _is_damaged_at(partition: Partition, offset: int) -> bool:

@@ -4,9 +4,18 @@ from __future__ import annotations
 
 from typing import Final
 
+from klamm.broker.log.log_state import LogState
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
-from klamm.broker.log.recovery.loader import _Loader
-from simulator.mutants.mutant import Mutant, rewrite
+from klamm.broker.log.recovery import loader
+from klamm.broker.log.recovery.file_check import FileCheck
+from klamm.broker.log.recovery.loader import LogLoader
+from klamm.broker.log.recovery.start_table import DamageFacts, Facts, Verdict, decide
+from simulator.mutants.mutant import LIVENESS, Mutant, Replace, rewrite
+
+
+def _repairs_torn_tails(facts: Facts) -> Verdict:
+    return Verdict.REPAIR if isinstance(facts, DamageFacts) and not facts.has_offsets else decide(facts)
+
 
 MUTANTS: Final = (
     Mutant(
@@ -15,13 +24,8 @@ MUTANTS: Final = (
         "The batches after it may be the last intact copies of their records.",
         (40, 45),
         (
-            rewrite(
-                _Loader,
-                "_ends_log",
-                ("if damage.first_offset == damage.end_offset:", "if damage.end_offset:"),
-                ("segment is self._segments[-1] or", "damage.end_offset > self._start or"),
-            ),
-            rewrite(_Loader, "_cut", ("if not is_torn and self._set_aside is not None:", "if False:")),
+            rewrite(LogLoader, "_ends_log", ("return decide", "return damage.end_offset > self._start or decide")),
+            rewrite(LogLoader, "_cut", ("if not is_torn and self._set_aside is not None:", "if False:")),
         ),
         damage=("segments",),
     ),
@@ -30,7 +34,7 @@ MUTANTS: Final = (
         "A start takes a missing first segment for the work of retention.",
         "The replica has a later log start than anybody asked for, and never gets the records back.",
         (40, 45),
-        (rewrite(_Loader, "_find_start", ("if start < first:", "if False:")),),
+        (rewrite(LogLoader, "_find_start", ("if start < first and", "if False and")),),
         damage=("segments",),
     ),
     Mutant(
@@ -40,5 +44,40 @@ MUTANTS: Final = (
         (40, 45, "T3", "T18"),
         (rewrite(AbortedTransactions, "load", ("if checksum != index.checksum:", "if False:")),),
         damage=("files",),
+    ),
+    Mutant(
+        "lost_state_forgets_gaps",
+        "A start that finds no state file takes the log for one that was never compacted.",
+        "The gaps of compaction then pass for damage, and intact batches are cut off or replaced.",
+        (40, 45, 44, LIVENESS),
+        (rewrite(FileCheck, "_find_gaps_end", ("if self.newest is not None and", "return None\n    if False and")),),
+        damage=("files",),
+    ),
+    Mutant(
+        "gaps_not_stored",
+        "A log notes that it has gaps only in memory, and not in its state file.",
+        "After a restart, the gaps pass for damage.",
+        (18, 3, 40, 44, LIVENESS),
+        (
+            rewrite(
+                LogState,
+                "write",
+                ("stored.encode()", "stored._replace(cleaned_by=NO_GAPS).encode()"),
+            ),
+            rewrite(
+                FileCheck,
+                "_judge_state",
+                ("if self.stored.version != self._in_folder:", "return State.CURRENT\n    if False:"),
+            ),
+        ),
+        prefer=("topics",),
+    ),
+    Mutant(
+        "table_keeps_torn_tail",
+        "The table of a start has no row for a half-written batch at the end of a log.",
+        "Rule 18: the next batch is appended after bytes that are no batch.",
+        (18, 2, 3),
+        (Replace(loader, "decide", _repairs_torn_tails),),
+        prefer=("power",),
     ),
 )

@@ -13,7 +13,7 @@ from klamm.broker.log.leader_epochs import LeaderEpochs
 from klamm.broker.log.log_table import LogTable
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
-from klamm.broker.log.recovery.loader import _Loader
+from klamm.broker.log.recovery.loader import LogLoader
 from klamm.broker.replication import partition as partition_module
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partitions import Partitions
@@ -38,7 +38,7 @@ MUTANTS: Final = (
                 PartitionLog,
                 "_truncate_to",
                 (
-                    "self._snapshots.state_at(self._segments, end_offset, end_offset, self.aborted.add)",
+                    "self._snapshots.state_at(self.segments, end_offset, end_offset, self.aborted.add)",
                     "type(self.producer_states)(end_offset)",
                 ),
             ),
@@ -55,7 +55,7 @@ MUTANTS: Final = (
                 "_truncate_to",
                 (
                     "self.producer_states = "
-                    "self._snapshots.state_at(self._segments, end_offset, end_offset, self.aborted.add)",
+                    "self._snapshots.state_at(self.segments, end_offset, end_offset, self.aborted.add)",
                     "self.producer_states.end_offset = end_offset",
                 ),
             ),
@@ -127,7 +127,7 @@ MUTANTS: Final = (
         (18, 2),
         (
             rewrite(
-                _Loader,
+                LogLoader,
                 "_cut",
                 (
                     "    if position < segment.size:\n",
@@ -266,7 +266,7 @@ MUTANTS: Final = (
             rewrite(
                 Partition,
                 "apply_leader_response",
-                ("self.electable or self.log.is_complete_below(action.offset):", "True:"),
+                ("self.electable or self.log.compaction.is_complete_below(action.offset):", "True:"),
             ),
         ),
         prefer=("unclean",),

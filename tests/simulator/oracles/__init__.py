@@ -458,7 +458,7 @@ class Oracles:
         ):
             leader_id = None
         if restarted:
-            if damaged and log.is_cut:
+            if damaged and log.shortening is not None:
                 self._decay_seen[process.broker_id, partition] = self.registered_epoch(process.broker_id)
             self.log_oracle.restarted(process.broker_id, partition, log.log_end_offset, leader_id, leader_start)
             self.compactions.forget(process.broker_id, partition)

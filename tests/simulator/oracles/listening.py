@@ -17,8 +17,8 @@ from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.shard import GroupShard
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.folder.topic_ids import placeholder_id
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.recovery.log_files import placeholder_id
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.replication.fetch import Reader
 from klamm.broker.replication.leader_replica import LeaderReplica
@@ -153,7 +153,7 @@ class _Logs:
             )
             raise
         if not result.duplicate:
-            data, segment = bytes(batch), log._segments.active
+            data, segment = bytes(batch), log.segments.active
             disk = self._oracles.world.brokers[current_node_id()].disk
             is_lost = segment.path not in disk.files and (current_node_id(), self._key(log)) in self._oracles.decay
             self._oracles.world.damage.copies.appended(self._key(log), data)
@@ -222,7 +222,9 @@ class _Logs:
             if oracles.durability is not None and oracles.durability.loaded(node, partition, log):
                 continue
             damaged = (node.broker_id, partition) in oracles.decay
-            if damaged and log.is_cut:  # the bit may have flipped after the last start had checked the log
+            if (
+                damaged and log.shortening is not None
+            ):  # the bit may have flipped after the last start had checked the log
                 epoch = oracles.registered_epoch(node.broker_id)
                 oracles.commits.lost_data(node.broker_id, epoch, partition)
             report = None if damaged else oracles.findings.report

@@ -24,7 +24,7 @@ class SetAsideOracle:
     def _apply(self, apply: Callable[..., Any], partition: Partition, data: ReplicaPartitionData, *more: Any) -> Any:
         log = partition.log
         # Compaction on the leader may have removed the same records, and then they are not missed.
-        if not data.HasField("diverging_epoch") or log.config.compacted or log.offset_gaps.allowed:
+        if not data.HasField("diverging_epoch") or log.config.compacted or log.state.has_gaps:
             return apply(partition, data, *more)
         world = self._oracles.world
         node = world.brokers[partition.host.broker_id]

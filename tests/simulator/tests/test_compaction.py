@@ -77,7 +77,7 @@ class CompactionOracles(Oracles):
         last = {key: offset for offset, (key, _) in found.items()}
         careful = {key: offset for key, offset in last.items() if key in self.latest.get(tp, {})}
         assert careful == {key: acked.offset for key, acked in self.latest.get(tp, {}).items()}, "a key came back"
-        self.cleaned += log.cleaned_to > 0
+        self.cleaned += log.compaction.cleaned_to > 0
 
 
 class CompactionRun(Run):

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.epoch_recovery import EpochRun
-from klamm.broker.log.recovery.loader import _Loader
+from klamm.broker.log.recovery.loader import LogLoader
 from klamm.broker.replication.guard import ReplicaGuard
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.rules.follower import SetAsideFirst
@@ -66,7 +66,7 @@ class DurabilityOracle:
         hooks.after(LeaderReplica, "advance_log_start_to", self._records_deleted)
         hooks.after(PartitionLog, "append_as_leader", self._appended)
         hooks.after(ReplicaGuard, "was_set_aside", self._set_aside)
-        hooks.around(_Loader, "_restamp", self._restamp)
+        hooks.around(LogLoader, "_restamp", self._restamp)
         hooks.after(Journal, "__init__", self._journal_opened)
 
     def step(self, *, is_thorough: bool) -> None:
@@ -152,7 +152,7 @@ class DurabilityOracle:
                 self._oracles.decay.add((node.broker_id, key))
                 self._oracles.compactions.forget(node.broker_id, key)
 
-    def _restamp(self, restamp: Callable[..., None], loader: _Loader, run: EpochRun) -> None:
+    def _restamp(self, restamp: Callable[..., None], loader: LogLoader, run: EpochRun) -> None:
         """An old epoch checkpoint that lacks only the epoch of the last batch leaves the same bytes as a flipped bit in
         that batch. The broker must take it for the latter, so the batch is damaged from now on."""
         node, place = self._world.brokers[current_node_id()], loader._place

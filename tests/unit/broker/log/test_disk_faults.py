@@ -32,7 +32,7 @@ def log(disk: FakeFileSystem) -> PartitionLog:
 
 
 def test_rule_27_a_full_disk_leaves_no_torn_batch(disk: FakeFileSystem, log: PartitionLog) -> None:
-    before, path = content(log), log._segments.active.path
+    before, path = content(log), log.segments.active.path
     size = len(disk.files[path].data)
     for free_bytes in (0, 1, 40, 70):
         disk.capacity = disk.used + free_bytes
@@ -68,7 +68,7 @@ def test_rule_40_an_index_that_went_bad_is_rebuilt_by_the_next_append(disk: Fake
     before = content(log)
     log.close()
     log = reopened(disk, clean=True, recovery_point=10)
-    path = log._segments.active.time_index.path
+    path = log.segments.active.time_index.path
     disk.files[path].data += b"x"  # the file has changed since it was checked
     for _ in range(10):
         append(log, b"new" * 20, timestamp=5_000)
@@ -84,7 +84,7 @@ def test_rule_27_a_failed_roll_leaves_the_old_segment_active(operation: str, dis
     for skip in range(8):
         disk = FakeFileSystem()
         log = new_log(disk)
-        while not log._segments.active.must_roll(100, 0, log.log_end_offset, 0, log.config):
+        while not log.segments.active.must_roll(100, 0, log.log_end_offset, 0, log.config):
             append(log, b"x" * 20)
         before, end = content(log), log.log_end_offset
         disk.fail_next(operation, skip=skip)
@@ -114,7 +114,7 @@ def test_a_look_at_the_batches_that_fails_half_way_moves_no_end(
     entries = segment.offset_index.count
     disk.fail_next("pread", errno.ENOMEM, path_end=".log", skip=5)
     with pytest.raises(OSError):
-        segment.rebuild_indexes(log.offset_gaps)
+        segment.rebuild_indexes(log.state.has_gaps)
     append(log, b"new")
     assert content(log).startswith(before)
     assert segment.offset_index.count >= entries
@@ -252,7 +252,7 @@ def test_a_roll_asks_for_the_old_segment_to_be_flushed(disk: FakeFileSystem) -> 
         append(log, b"x" * 20)
     assert wanted and log.flush_due
     asyncio.run(log.flush_if_due())
-    assert log.recovery_point == log._segments.active.base_offset < log.log_end_offset
+    assert log.recovery_point == log.segments.active.base_offset < log.log_end_offset
     assert disk.files[f"{DIRECTORY}/{0:020d}.index"].durable == bytes(disk.files[f"{DIRECTORY}/{0:020d}.index"].data)
     assert not log.flush_due
 
@@ -266,7 +266,7 @@ def test_the_indexes_of_a_segment_that_rolls_where_a_flush_ended_are_synced(disk
         asyncio.run(log.flush())
         timestamp += 1
         append(log, b"x" * 20, timestamp=timestamp)
-    old = next(iter(log._segments))
+    old = next(iter(log.segments))
     if closed:
         log.truncate_to(Offset(log.log_end_offset - 1))
         log.close()
@@ -280,18 +280,18 @@ def test_rule_18_indexes_that_end_before_their_segment_does_are_rebuilt(disk: Fa
     """A power cut destroyed the roll's index entries, though everything before the recovery point counts as synced."""
     config = replace(SMALL, segment_bytes=2_000)
     log = new_log(disk, config)
-    while not log._segments.active.offset_index.count:
+    while not log.segments.active.offset_index.count:
         append(log, b"x" * 20)
     log.close()
     log = reopened(disk, config, clean=True, recovery_point=log.log_end_offset)
-    old = next(iter(log._segments))
+    old = next(iter(log.segments))
     indexes = {path: bytes(disk.files[path].data) for path in (old.offset_index.path, old.time_index.path)}
     timestamp = 2_000
     while log.segment_count == 1:
         asyncio.run(log.flush())
         timestamp += 1
         append(log, b"x" * 20, timestamp=timestamp)
-    assert log.recovery_point == log._segments.active.base_offset
+    assert log.recovery_point == log.segments.active.base_offset
     disk.crash()
     assert bytes(disk.files[old.time_index.path].data) != indexes[old.time_index.path] != b""
     for path, data in indexes.items():

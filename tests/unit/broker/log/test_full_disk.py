@@ -45,7 +45,7 @@ def test_a_flush_on_a_full_disk_does_not_fail_the_log(disk: FakeFileSystem) -> N
         append(log, b"x" * 20)
     append(log, b"x" * 100)
     append(log, b"x" * 20)  # past index.interval.bytes
-    assert log._segments.active.offset_index.count
+    assert log.segments.active.offset_index.count
     disk.capacity = disk.used
     asyncio.run(log.flush())
     assert (log.failure, log.recovery_point) == (None, log.log_end_offset)
@@ -61,7 +61,7 @@ def test_an_index_that_was_rebuilt_and_finds_no_space_leaves_the_flush_for_later
     log = new_log(disk)
     while log.segment_count == 1:
         append(log, b"x" * 20)
-    next(iter(log._segments)).rebuild_indexes(log.offset_gaps)
+    next(iter(log.segments)).rebuild_indexes(log.state.has_gaps)
     disk.fail_next("pwrite", errno.ENOSPC, path_end=".index")
     with pytest.raises(KafkaStorageError, match="index"):
         asyncio.run(log.flush())
@@ -113,13 +113,13 @@ def test_a_log_that_starts_over_frees_the_space_to_record_it(log: PartitionLog) 
 
 def test_what_was_cleaned_is_taken_back_at_each_try(log: PartitionLog) -> None:
     """Otherwise a restart would count the records that are copied next as cleaned."""
-    log.cleaned_to = Offset(9)
+    log.compaction.cleaned_to = Offset(9)
     log.checkpoint_now = full
     for _ in range(2):
         with pytest.raises(KafkaStorageError):
             log.truncate_fully_and_start_at(Offset(0))
     checkpoints: list[int] = []
-    log.checkpoint_now = lambda log: checkpoints.append(log.cleaned_to)
+    log.checkpoint_now = lambda log: checkpoints.append(log.compaction.cleaned_to)
     for _ in range(2):
         log.truncate_fully_and_start_at(Offset(0))
     assert checkpoints == [0]
@@ -264,8 +264,8 @@ def test_a_compacted_log_starts_over_on_a_full_disk() -> None:
     log, disk = whole.log, whole.disk
     for _ in range(3):
         append_keyed(log, (b"key", b"value"))
-    log.will_be_cleaned_by(Offset(3))
-    log.cleaned_to = Offset(3)
+    log.compaction.will_be_cleaned_by(Offset(3))
+    log.compaction.cleaned_to = Offset(3)
     disk.capacity = disk.used
     log.truncate_fully_and_start_at(Offset(0))
     append_keyed(log, (b"key", b"new"))
@@ -305,7 +305,7 @@ def test_what_a_log_had_before_it_started_over_is_removed_soon_in_a_thread(monke
 @pytest.mark.parametrize("clean", [False, True], ids=["killed", "closed"])
 def test_a_log_comes_back_on_a_full_disk(disk: FakeFileSystem, log: PartitionLog, clean: bool) -> None:
     """Retention and deletions free space, but only a running broker does that work."""
-    while log.segment_count < 4 or not log._segments.active.offset_index.count:
+    while log.segment_count < 4 or not log.segments.active.offset_index.count:
         append(log, b"x" * 20, epoch=3, timestamp=2_000 + log.log_end_offset)
     log.assign_epoch(LeaderEpoch(5), log.log_end_offset)  # epoch 5 has no batch: the checkpoint must be truncated
     before, newest = content(log), log.log_end_offset - 1
@@ -345,7 +345,7 @@ def test_a_short_index_that_is_left_of_a_full_disk_is_not_taken_for_a_whole_one(
 def test_a_stop_that_found_no_space_for_indexes_is_clean() -> None:
     whole = CleanedDisk(config=SMALL)
     log, disk = whole.log, whole.disk
-    while log.segment_count < 3 or not log._segments.active.offset_index.count:
+    while log.segment_count < 3 or not log.segments.active.offset_index.count:
         append(log, b"x" * 20, producer_id=1, base_sequence=log.log_end_offset)
     before = content(log)
     for name in (".index", ".timeindex", ".snapshot"):
@@ -385,7 +385,7 @@ def test_a_broker_starts_on_a_full_disk() -> None:
     log, disk = whole.log, whole.disk
     while log.segment_count < 3:
         append_keyed(log, (b"key", b"value"))
-    log.cleaned_to = log.log_end_offset
+    log.compaction.cleaned_to = log.log_end_offset
     whole.checkpoint()
     before = records(log)[:-1]
     disk.files[log.segments.active.path].data.pop()  # and the record of the last cleaning must be written again
@@ -393,7 +393,7 @@ def test_a_broker_starts_on_a_full_disk() -> None:
     disk.capacity = disk.used
     again = whole.restarted()
     assert records(again.log) == before
-    assert again.log.cleaned_to == 0
+    assert again.log.compaction.cleaned_to == 0
     again.disk.heal()
     append_keyed(again.log, (b"key", b"new"), (b"key", b"newer"))
-    assert again.restarted().log.cleaned_to == 0
+    assert again.restarted().log.compaction.cleaned_to == 0

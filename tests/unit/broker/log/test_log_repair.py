@@ -58,7 +58,7 @@ def _repair(log: PartitionLog, peer: PartitionLog, max_bytes: int = 1 << 20) -> 
         damaged = log.damage.ranges[0]
         offset = max(damaged.first_offset, log.log_start_offset)
         records = peer.read(Offset(offset), max_bytes=max_bytes, end_offset=peer.log_end_offset)
-        about = PeerLog(True, peer.offset_gaps.allowed, peer.cleaned_to, peer.cleaned_by)
+        about = PeerLog(True, peer.state.has_gaps, peer.compaction.cleaned_to, peer.state.cleaned_by)
         is_start = offset == log.log_start_offset
         piece = checked_piece(
             records, offset, damaged.end_offset, epochs=log.epoch_cache, peer=about, is_log_start=is_start
@@ -236,7 +236,7 @@ def test_rule_40_a_compacted_log_that_is_written_again_still_knows_of_its_gaps(l
     _repair(log, peer.log)
     again = own.restarted(clean=True).log
     assert not _scrub(again) and table(again) == table(peer.log)
-    assert again.cleaned_by == log.cleaned_by and not again.removal_marks.is_guessed
+    assert again.state.cleaned_by == log.state.cleaned_by and again.state.removed_below == log.state.removed_below
 
 
 def _set_aside(disk: FakeFileSystem) -> list[bytes]:

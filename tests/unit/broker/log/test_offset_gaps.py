@@ -13,16 +13,14 @@ from harness.record_batches import record_batch
 from klamm.broker.log.compaction.batch_filter import empty_batch
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.offset_gaps import OFFSET_GAPS
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER
-from klamm.broker.log.removal_marks import REMOVAL_MARKS
+from klamm.broker.log.state_file import NO_GAPS, STATE_FILE, read_state
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import parse_header
 
-MARKER = f"{DIRECTORY}/{OFFSET_GAPS}"
-MARKS = f"{DIRECTORY}/{REMOVAL_MARKS}"
+STATE = f"{DIRECTORY}/{STATE_FILE}"
 
 
 def gappy(disk: FakeFileSystem, *places: tuple[int, int, int], config: LogConfig = SMALL) -> PartitionLog:
@@ -52,13 +50,13 @@ def test_a_gap_is_taken_only_where_the_leader_says_that_it_has_some(disk: FakeFi
     for base in (0, 2, 5):
         with pytest.raises(CorruptRecordError, match="does not follow 1"):
             log.append_as_follower(bytes(record_batch(base_offset=base)))
-    assert MARKER not in disk.files
+    assert not log.state.has_gaps
     with pytest.raises(CorruptRecordError, match="does not follow 1"):
         log.append_as_follower(bytes(record_batch(base_offset=0)), gaps=True)
     log.append_as_follower(bytes(record_batch(base_offset=1)), gaps=True)
-    assert MARKER not in disk.files  # no gap was found
+    assert not log.state.has_gaps  # no gap was found
     log.append_as_follower(bytes(record_batch(base_offset=5)), gaps=True)
-    assert MARKER in disk.files
+    assert log.state.has_gaps
     assert offsets(content(log)) == [(0, 1), (1, 2), (5, 6)]
     with pytest.raises(CorruptRecordError, match="does not follow 6"):
         log.append_as_follower(bytes(record_batch(base_offset=4)), gaps=True)
@@ -100,10 +98,9 @@ def test_a_log_with_gaps_is_the_same_after_a_restart(disk: FakeFileSystem, clean
 
 
 def test_rule_18_without_the_marker_a_gap_is_damage(disk: FakeFileSystem) -> None:
-    gappy(disk, *PLACES[:3], config=LogConfig())
+    log = gappy(disk, *PLACES[:3], config=LogConfig())
     disk.crash()
-    for path in (MARKER, f"{MARKER}.copy", MARKS):
-        disk.remove(path)
+    disk.overwrite(STATE, log.state.stored._replace(cleaned_by=NO_GAPS).encode())
     assert reopened(disk).log_end_offset == 0
 
 
@@ -117,7 +114,7 @@ def test_rule_18_the_marker_is_on_the_disk_before_the_gap(disk: FakeFileSystem) 
         disk.sync_folder("/")
         take(log, 5, 2)
         disk.power_cut(Random(seed))
-        assert MARKER in disk.files
+        assert read_state(disk, DIRECTORY).stored.cleaned_by == 7
         assert reopened(disk, recovery_point=1).log_end_offset in (1, 7)
 
 
@@ -265,7 +262,7 @@ def test_a_follower_of_a_cleaned_log_holds_what_its_leader_does_and_may_lead() -
     follower = CleanedDisk()
     while follower.log.log_end_offset < leader.log.log_end_offset:
         data = leader.log.read(follower.log.log_end_offset, max_bytes=150, end_offset=leader.log.log_end_offset)
-        follower.log.append_as_follower(data, gaps=leader.log.offset_gaps.allowed)
+        follower.log.append_as_follower(data, gaps=leader.log.state.has_gaps)
     assert content(follower.log) == content(leader.log)
     append_keyed(follower.log, (b"new", b"record"), epoch=5)
     assert follower.clean() or follower.log.segment_count == 1
@@ -279,26 +276,26 @@ def test_what_missing_records_went_for_is_remembered_by_the_next_process(clean: 
     first = CleanedDisk()
     for index in range(60):
         append_keyed(first.log, (b"key-%d" % (index % 5), b"%d" % index))
-    assert first.log.is_complete_below(Offset(1))
+    assert first.log.compaction.is_complete_below(Offset(1))
     assert first.clean()
-    cleaned_by = first.log.cleaned_by
+    cleaned_by = first.log.state.cleaned_by
     assert 0 < cleaned_by <= first.log.log_end_offset
     second = first.restarted(clean=clean)
-    assert not second.log.is_complete_below(Offset(cleaned_by - 1))
-    assert second.log.is_complete_below(cleaned_by)
+    assert not second.log.compaction.is_complete_below(Offset(cleaned_by - 1))
+    assert second.log.compaction.is_complete_below(cleaned_by)
 
 
-def test_a_file_of_an_earlier_version_says_nothing_of_what_went_for_what() -> None:
+def test_without_its_state_file_any_record_may_have_replaced_a_missing_one() -> None:
     first = CleanedDisk()
     for index in range(60):
         append_keyed(first.log, (b"key-%d" % (index % 5), b"%d" % index))
     assert first.clean()
     first.flush()
     first.disk.crash()
-    del first.disk.files[MARKER].data[:]
+    del first.disk.files[STATE].data[:]
     second = CleanedDisk(first.disk)
-    assert not second.log.is_complete_below(Offset(second.log.log_end_offset - 1))
-    assert second.log.is_complete_below(second.log.log_end_offset)
+    assert not second.log.compaction.is_complete_below(Offset(second.log.log_end_offset - 1))
+    assert second.log.compaction.is_complete_below(second.log.log_end_offset)
 
 
 def test_a_follower_knows_what_its_leaders_missing_records_went_for() -> None:
@@ -310,17 +307,17 @@ def test_a_follower_knows_what_its_leaders_missing_records_went_for() -> None:
     assert leader.clean()
     follower = CleanedDisk()
     read = leader.log.read(Offset(0), max_bytes=1, end_offset=leader.log.log_end_offset)
-    assert follower.log.is_complete_below(Offset(1))
+    assert follower.log.compaction.is_complete_below(Offset(1))
     follower.log.append_as_follower(read, gaps=True, cleaned_by=leader.log.log_end_offset)
     assert follower.log.log_end_offset == 2
-    assert not follower.log.is_complete_below(Offset(leader.log.log_end_offset - 1))
-    assert not follower.restarted().log.is_complete_below(Offset(1))
+    assert not follower.log.compaction.is_complete_below(Offset(leader.log.log_end_offset - 1))
+    assert not follower.restarted().log.compaction.is_complete_below(Offset(1))
     whole = CleanedDisk()
     append_keyed(whole.log, (b"a", b"1"))
     data = whole.log.read(Offset(0), max_bytes=1, end_offset=Offset(1))
     other = CleanedDisk()
     other.log.append_as_follower(data, gaps=True, cleaned_by=Offset(50))
-    assert other.log.is_complete_below(Offset(0)) and MARKER not in other.disk.files
+    assert other.log.compaction.is_complete_below(Offset(0)) and not other.log.state.has_gaps
 
 
 def emptied_after_cleaning() -> CleanedDisk:
@@ -343,10 +340,10 @@ def test_a_log_that_was_emptied_lacks_nothing_in_the_next_process_either() -> No
         append_keyed(first.log, (b"key", b"%d" % index))
     second = first.restarted()
     assert second.log.log_end_offset == 3
-    assert second.log.is_complete_below(Offset(1))
-    assert second.log.offset_gaps.allowed
-    second.log.will_be_cleaned_by(Offset(2))
-    assert not second.restarted().log.is_complete_below(Offset(1))
+    assert second.log.compaction.is_complete_below(Offset(1))
+    assert second.log.state.has_gaps
+    second.log.compaction.will_be_cleaned_by(Offset(2))
+    assert not second.restarted().log.compaction.is_complete_below(Offset(1))
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -355,7 +352,7 @@ def test_what_a_power_cut_brings_back_of_an_emptied_log_is_known_to_lack_records
     first.disk.power_cut(Random(seed))
     second = CleanedDisk(first.disk)
     lacks_records = len(records(second.log)) < second.log.log_end_offset
-    assert not (lacks_records and second.log.is_complete_below(Offset(1)))
+    assert not (lacks_records and second.log.compaction.is_complete_below(Offset(1)))
 
 
 def test_rule_17_what_a_gap_held_may_have_been_of_any_producer(disk: FakeFileSystem) -> None:
@@ -387,7 +384,7 @@ def test_a_flipped_bit_in_a_base_offset_past_the_log_end_is_damage(disk: FakeFil
     for number in range(40):
         positions.append(log.size_bytes)
         append(log, b"%d" % number)
-    log.will_be_cleaned_by(log.log_end_offset)
+    log.compaction.will_be_cleaned_by(log.log_end_offset)
     for damaged in range(10, 20):
         path = f"{DIRECTORY}/{0:020d}.log"
         disk.flip_bit(path, 8 * (positions[damaged] + 7 - bit // 8) + bit % 8)
@@ -414,7 +411,7 @@ def test_rule_40_segments_alone_show_that_their_log_has_gaps(disk: FakeFileSyste
     leave_only_segments(disk)
     log = reopened(disk, clean=False)
     assert offsets(content(log)) == [(base, base + count) for base, count, _ in PLACES]
-    assert not log.damage and (log.cleaned_by, log.cleaned_by_epoch) == (54, 4)
+    assert not log.damage and (log.state.cleaned_by, log.state.cleaned_by_epoch) == (54, 4)
 
 
 @pytest.mark.parametrize("batch", range(3))
@@ -426,35 +423,32 @@ def test_rule_40_a_flipped_base_offset_in_segments_alone_is_no_gap(disk: FakeFil
     data = bytearray(disk.contents()[path])
     data[batch * size + 7] ^= 16
     disk.overwrite(path, bytes(data))
-    reopened(disk, clean=False)
-    assert MARKER not in disk.files
+    assert not reopened(disk, clean=False).state.has_gaps
 
 
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.parametrize("left", [None, b"", b"\0" * 9], ids=["deleted", "empty", "zeroed"])
-@pytest.mark.parametrize("has_marks", [True, False])
-def test_rule_40_a_compacted_log_may_lose_both_markers(clean: bool, left: bytes | None, has_marks: bool) -> None:
+def test_rule_40_a_compacted_log_may_lose_its_state_file(clean: bool, left: bytes | None) -> None:
     first = CleanedDisk()
     for index in range(60):
         append_keyed(first.log, (b"key-%d" % (index if index % 3 else 0), b"%d" % index))
     assert first.clean()
-    before, cleaned_by = content(first.log), first.log.cleaned_by
+    before, cleaned_by = content(first.log), first.log.state.cleaned_by
     if clean:
         assert run_in_line(first.manager.shutdown())
     first.disk.crash()
-    for path in (MARKER, f"{MARKER}.copy", *(() if has_marks else (MARKS,))):
-        first.disk.overwrite(path, left)
+    first.disk.overwrite(STATE, left)
     second = CleanedDisk(first.disk)
     assert content(second.log) == before and not second.log.damage and not second.manager.short_logs
-    assert second.log.cleaned_by >= cleaned_by
-    assert left is not None or any(OFFSET_GAPS in message for _, message in second.manager.rebuilt.take())
+    assert second.log.state.cleaned_by >= cleaned_by
+    assert any(STATE_FILE in message for _, message in second.manager.rebuilt.take())
     third = second.restarted()
     assert content(third.log) == before and not list(third.manager.rebuilt.take())
 
 
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.parametrize("places", [PLACES, PLACES[:3]])
-def test_rule_40_a_log_that_has_copied_its_gaps_may_lose_both_markers(
+def test_rule_40_a_log_that_has_copied_its_gaps_may_lose_its_state_file(
     disk: FakeFileSystem, clean: bool, places: tuple[tuple[int, int, int], ...]
 ) -> None:
     log = gappy(disk, *places)
@@ -462,22 +456,12 @@ def test_rule_40_a_log_that_has_copied_its_gaps_may_lose_both_markers(
     if clean:
         log.close()
     disk.crash()
-    for path in (MARKER, f"{MARKER}.copy"):
-        disk.overwrite(path, None)
+    disk.overwrite(STATE, None)
     log = reopened(disk, clean=clean, recovery_point=end if clean else 0)
-    assert (content(log), log.cleaned_by, bool(log.damage)) == (before, end, False)
+    assert (content(log), log.state.cleaned_by, bool(log.damage)) == (before, end, False)
 
 
 def test_rule_40_a_summary_confirms_a_gap_before_the_last_batch(disk: FakeFileSystem) -> None:
     gappy(disk, (0, 1, 0), (5, 1, 0)).close()
-    for path in (MARKER, f"{MARKER}.copy"):
-        disk.overwrite(path, None)
+    disk.overwrite(STATE, None)
     assert offsets(content(reopened(disk, clean=True, recovery_point=6))) == [(0, 1), (5, 6)]
-
-
-def test_removal_marks_of_a_log_without_gaps_allow_none_and_cost_one_reading(disk: FakeFileSystem) -> None:
-    log = gappy(disk, (0, 1, 0), (1, 1, 0))
-    log.removal_marks.update(0, 9)
-    log.close()
-    assert not reopened(disk, clean=True, recovery_point=2).offset_gaps.allowed
-    assert MARKS not in disk.files

@@ -352,6 +352,8 @@ def test_a_new_log_start_waits_for_no_disk(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
+    assert log.pass_old_segments(NOW_MS + 8 * DAY_MS, Offset(30)) and disk.syncs == 0
+    log.state.sync()  # housekeeping does this in a thread
     syncs = disk.syncs
     assert log.delete_old_segments(NOW_MS + 8 * DAY_MS, Offset(30)) > 0
     assert log.advance_log_start_to(Offset(35))

@@ -9,6 +9,7 @@ import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, append, content, end, new_log, offsets, reopened, write
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.state_file import read_state
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 
@@ -158,12 +159,10 @@ def test_a_recovery_that_is_killed_leaves_the_same_certainty() -> None:
             assert content(log) == known, f"seed {seed}, killed after {changes} changes"
 
 
-def test_the_mark_of_a_truncation_goes_with_its_flush() -> None:
+def test_a_truncation_is_pending_until_its_flush() -> None:
     disk = FakeFileSystem()
-    disk.now_ms = 5_000
     log = _flushed(disk, b"first", b"second")
-    path = f"{DIRECTORY}/partition.metadata"
     log.truncate_to(Offset(1))
-    assert disk.files[path].modified_ms == 1_000
+    assert read_state(disk, DIRECTORY).stored.truncation_pending
     log._flusher.flush_now(log.log_end_offset)
-    assert disk.files[path].modified_ms == 5_000
+    assert not read_state(disk, DIRECTORY).stored.truncation_pending

@@ -100,7 +100,7 @@ def test_what_was_never_cleaned_is_cut_as_ever() -> None:
     for index in range(20):
         append_keyed(disk.log, (b"filler", b"%d" % index * 20))
     assert disk.clean()
-    cleaned_to = disk.log.cleaned_to
+    cleaned_to = disk.log.compaction.cleaned_to
     append_keyed(disk.log, (b"late", b"1"))
     partition = follower_of(disk, 1, is_unclean=True)
     before = records(disk.log)
@@ -185,7 +185,7 @@ def test_rule_3_an_old_leader_with_a_long_tail_of_its_own_does_not_pass_for_one_
     assert first.clean()
     partition = follower_of(disk, 1)
     copy(partition, leader, bytes_max=400)
-    assert 0 < disk.log.log_end_offset < disk.log.cleaned_by < kept.log.log_end_offset
+    assert 0 < disk.log.log_end_offset < disk.log.state.cleaned_by < kept.log.log_end_offset
     partition.follow(image(leader=2, isr=(2,), epoch=2))
     copy(partition, leader_of(kept, 2))
     assert table(disk.log) == table(kept.log)
@@ -201,7 +201,7 @@ def test_a_follower_that_has_not_copied_yet_what_its_missing_records_went_for_go
     committed = first.log.log_end_offset
     data = first.log.read(Offset(0), max_bytes=400, end_offset=committed)
     partition.apply_leader_response(response(partition, records=data, high_watermark=committed, offset_gaps=True))
-    assert disk.log.log_end_offset < disk.log.cleaned_by
+    assert disk.log.log_end_offset < disk.log.state.cleaned_by
     partition.follow(image(leader=2, isr=(2,), epoch=1))
     leader = leader_of(first, 1)
     append_keyed(first.log, (b"late", b"1"), epoch=1)

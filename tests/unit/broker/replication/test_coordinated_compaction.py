@@ -9,8 +9,9 @@ from unittest.mock import patch
 import pytest
 from harness.committed_reader import read_committed
 from harness.keyed_logs import CleanedDisk, append_keyed, keyed_batch
+from klamm.broker.log.compaction.progress import NO_LIMIT
 from klamm.broker.log.errors import LogCorruptError
-from klamm.broker.log.removal_marks import NO_LIMIT, REMOVAL_MARKS
+from klamm.broker.log.state_file import STATE_FILE
 from klamm.broker.replication.rules.removals import Front, may_join
 from klamm.broker.replication.streams import leader_session
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId
@@ -153,7 +154,7 @@ def test_rule_41_tombstones_and_markers_wait_for_a_replica_that_is_away(
 def test_rule_41_they_wait_for_a_replica_that_copies_and_does_not_compact() -> None:
     async def test(story: Story) -> None:
         await story.begin()
-        partition(story.cluster, 3).log.uncleanable = "it is switched off"
+        partition(story.cluster, 3).log.compaction.uncleanable = "it is switched off"
         await story.end()
         assert (story.has_ending(1), story.has_ending(2), story.reported(1)) == (True, True, ["COMPACTION_WAITS"])
         story.cluster.reassign("t", 0, [1, 2])
@@ -183,7 +184,7 @@ def test_rule_41_an_old_copy_of_a_folder_is_copied_again(form: str, marks: bytes
         story.broker(3).disk = old_copy
         for number in (1, 2):
             if marks is not None:
-                story.broker(number).disk.overwrite(f"/broker-{number}/t-0/{REMOVAL_MARKS}", marks or None)
+                story.broker(number).disk.overwrite(f"/broker-{number}/t-0/{STATE_FILE}", marks or None)
             await story.broker(number).start()
         await story.cluster.until(lambda: led(story.cluster, 1) or led(story.cluster, 2))
         await story.broker(3).start()
@@ -239,9 +240,7 @@ def test_rule_41_a_new_replica_goes_on_copying_from_the_next_leader(
         await story.broker(1).stop()
         await cluster.until(lambda: led(cluster, 2))
         await story.check(3)
-        assert partition(cluster, 3).log.removal_marks.removed_below > story.ending_offset, (
-            "for those that copy from it"
-        )
+        assert partition(cluster, 3).log.state.removed_below > story.ending_offset, "for those that copy from it"
 
     told("deleted key", test)
     assert "recopy_started" not in caplog.text
@@ -251,8 +250,8 @@ async def with_one_behind(story: Story, number: int) -> None:
     """All have the whole log. The others have removed the ending, as if this replica had once been compacted too."""
     await story.begin()
     for each in {1, 2, 3} - {number}:
-        partition(story.cluster, each).log.removal_marks.removable_below = lambda: NO_LIMIT
-    partition(story.cluster, number).log.uncleanable = "not yet"
+        partition(story.cluster, each).log.compaction.removable_below = lambda: NO_LIMIT
+    partition(story.cluster, number).log.compaction.uncleanable = "not yet"
     for index in range(12):
         story.write(b"kept-%d" % index, b"value")
     await story.end()
@@ -297,14 +296,14 @@ def test_rule_41_a_compaction_is_dropped_if_a_replica_has_fallen_behind_since_it
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", None))
     answers = iter([0, 1, 0, 1, 1])  # asked when a compaction begins, and before it removes anything
-    disk.log.removal_marks.removable_below = lambda: next(answers)
+    disk.log.compaction.removable_below = lambda: next(answers)
     for expected in (True, False, True):
         for index in range(20):
             append_keyed(disk.log, (b"other", b"%d" % index * 20))
-        assert disk.log.removal_marks.removed_below == 0
+        assert disk.log.state.removed_below == 0
         assert disk.clean() is expected
         disk.clock.advance(disk.config.delete_retention_ms)
-    assert disk.restarted().log.removal_marks.removed_below == 1
+    assert disk.restarted().log.state.removed_below == 1
 
 
 @pytest.mark.parametrize(

@@ -100,9 +100,9 @@ def forget_start(cluster: ReplicaWorld, number: int, offset: int) -> None:
     """Makes a log start at the segment with this offset, as if all had been lost that could say why."""
     log = partition(cluster, number).log
     log.advance_log_start_to(Offset(offset))
-    log.start_mark.explained_to = 0
+    log.state.explained_to = 0
     log._old_segments.drop(log._old_segments.count_below(Offset(offset), log.log_end_offset))
-    log.start_mark.store(log.log_start_offset)
+    log.state.store_log_start(log.log_start_offset)
 
 
 # --- the log start -------------------------------------------------------------------------------------------

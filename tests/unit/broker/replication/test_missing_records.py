@@ -114,7 +114,7 @@ async def leave_only_segments(cluster: ReplicaWorld, hit: tuple[int, ...], *, ar
         broker = cluster.brokers[BrokerId(number)]
         await broker.kill()
         for path, content in broker.disk.contents().items():
-            if path.endswith(("checkpoint", "partition.metadata", ".summary")):
+            if path.endswith(("checkpoint", "partition.metadata", "klamm-state", ".summary")):
                 broker.disk.overwrite(path, None)
             elif are_zeroed and path.endswith(".log"):
                 broker.disk.overwrite(path, bytes(len(content)))
@@ -194,7 +194,7 @@ def test_rule_40_segments_alone_are_compared_in_any_order_of_starts(order: tuple
             broker = cluster.brokers[BrokerId(number)]
             await broker.stop()
             for path, content in broker.disk.contents().items():
-                if path.endswith(("checkpoint", "partition.metadata", ".summary")):
+                if path.endswith(("checkpoint", "partition.metadata", "klamm-state", ".summary")):
                     broker.disk.overwrite(path, None)
                 elif path == cut:
                     broker.disk.overwrite(path, content[: len(content) // 2])
@@ -214,7 +214,7 @@ async def both_are_in_sync(cluster: ReplicaWorld) -> None:
 def keep_only_segments(cluster: ReplicaWorld, number: int, within: str = "/") -> None:
     disk = cluster.brokers[BrokerId(number)].disk
     for path in disk.contents():
-        if within in path and path.endswith(("checkpoint", "partition.metadata", ".summary")):
+        if within in path and path.endswith(("checkpoint", "partition.metadata", "klamm-state", ".summary")):
             disk.overwrite(path, None)
 
 
@@ -246,7 +246,7 @@ def test_rule_40_segments_of_another_partition_give_way_to_an_intact_replica(
         await cluster.until(lambda: partition(cluster, 1).high_watermark == 2)
         assert [(partition(cluster, n).log.log_end_offset, faults(cluster, n)) for n in (1, 2)] == [(2, [])] * 2
         assert disk.contents()[own] == records
-        assert not partition(cluster, 1).log.presumed_id.is_set
+        assert not partition(cluster, 1).log.state.is_in_doubt
         aside = [data for path, data in disk.contents().items() if "/t-0" in path and path != own]
         assert sum(data.count(b"other") for data in aside) == count
 

@@ -6,7 +6,6 @@ import asyncio
 
 import pytest
 from harness.committed_reader import read_committed
-from klamm.broker.log.offset_gaps import OFFSET_GAPS
 from unit.broker.replication.test_coordinated_compaction import SETTINGS, Story, told
 from unit.broker.replication.test_replica_manager import led, partition, replica, topic
 
@@ -24,10 +23,10 @@ async def put_back(story: Story, number: int, copy: str, keys: int = 4, *, stops
         await story.use()
     end_offset = partition(cluster, story.leader).log.log_end_offset
     await cluster.until(lambda: partition(cluster, number).log.log_end_offset == end_offset)
+    assert partition(cluster, number).log.state.has_gaps == (copy == "compacted folder")
     if copy == "stopped folder":
         await broker.stop()
     old = {path: data for path, data in broker.disk.contents().items() if "/t-0/" in path}
-    assert any(path.endswith(OFFSET_GAPS) for path in old) == (copy == "compacted folder")
     if copy == "stopped folder":
         await broker.start()
     story.ending_offset = story.write(b"key", None)
@@ -55,7 +54,7 @@ def test_rule_41_a_log_with_old_files_over_it_is_copied_again(copy: str, keys: i
         await story.broker(3).start()
         await story.cluster.until(lambda: replica(story.cluster, 3) is not None)
         log = partition(story.cluster, 3).log
-        await story.cluster.until(lambda: not (log.presumed_id.is_set or log.damage or story.reported(3)))
+        await story.cluster.until(lambda: not (log.state.is_in_doubt or log.damage or story.reported(3)))
         await story.check(3)
 
     told("deleted key", test)
@@ -69,7 +68,7 @@ def test_rule_41_a_single_replica_keeps_old_files_that_were_put_back() -> None:
         before = {path: data for path, data in disk.contents().items() if path.endswith(".log")}
         await story.broker(1).start()
         await story.cluster.until(lambda: led(story.cluster, 1))
-        assert not partition(story.cluster, 1).log.presumed_id.is_set
+        assert not partition(story.cluster, 1).log.state.is_in_doubt
         assert {path: data for path, data in disk.contents().items() if path.endswith(".log")} == before
 
     told("deleted key", test)
@@ -191,7 +190,7 @@ def test_rule_41_old_files_under_the_longest_log_lead_only_until_another_replica
             await story.broker(number).start()
         await cluster.until(lambda: led(cluster, 2) or led(cluster, 3))
         log = partition(cluster, 1).log
-        await cluster.until(lambda: not (log.presumed_id.is_set or log.damage or story.reported(1)))
+        await cluster.until(lambda: not (log.state.is_in_doubt or log.damage or story.reported(1)))
         for number in (1, 2, 3):
             await story.check(number)
             assert b"late" in [each.key for each in read_committed(partition(cluster, number).log, 0)]
@@ -204,12 +203,12 @@ def test_rule_41_old_files_under_every_log_stay() -> None:
         cluster = story.cluster
         await story.begin((1, 2))
         for number in (1, 2):
-            partition(cluster, number).log.presumed_id.note_old_segments()
+            partition(cluster, number).log.state.note_old_segments()
             await story.broker(number).stop()
         for number in (1, 2):
             await story.broker(number).start()
         await cluster.until(lambda: all(replica(cluster, each) for each in (1, 2)))
-        await cluster.until(lambda: not any(partition(cluster, each).log.presumed_id.is_set for each in (1, 2)))
+        await cluster.until(lambda: not any(partition(cluster, each).log.state.is_in_doubt for each in (1, 2)))
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 2)
         for number in (1, 2):
             assert not story.reported(number)
@@ -226,7 +225,7 @@ def test_rule_41_a_full_copy_of_a_log_with_old_files_does_not_take_over() -> Non
             await story.broker(number).stop()
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1,))
         story.write(b"late", b"value")
-        partition(cluster, 1).log.presumed_id.note_old_segments()
+        partition(cluster, 1).log.state.note_old_segments()
         await story.broker(1).stop()
         story.broker(2).disk.lose_folder("/broker-2/t-0")
         for number in (1, 2):

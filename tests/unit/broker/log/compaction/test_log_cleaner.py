@@ -82,7 +82,7 @@ def test_tombstones_may_be_kept_for_ever() -> None:
     for index in range(30):
         append_keyed(disk.log, (b"filler", b"%d" % index * 20))
     assert disk.clean()
-    assert disk.log.uncleanable is None
+    assert disk.log.compaction.uncleanable is None
     assert (records(disk.log)[0].key, records(disk.log)[0].value) == (b"key", None)
 
 
@@ -171,7 +171,7 @@ def test_a_cleaned_log_is_the_latest_of_each_key(seed: int) -> None:
         while disk.clean():
             rounds += 1
         assert rounds
-        assert disk.log.cleaned_to == active
+        assert disk.log.compaction.cleaned_to == active
         Model(before, active, active).check(records(disk.log))
         assert table(disk.log) == expected
         check_invariants(disk.log)
@@ -181,7 +181,7 @@ def test_a_cleaned_log_is_the_latest_of_each_key(seed: int) -> None:
             disk = disk.restarted(clean=random.random() < 0.5)
             assert records(disk.log) == log_before
             assert shape(disk.log) == shape_before
-            assert disk.log.cleaned_to == active
+            assert disk.log.compaction.cleaned_to == active
             check_invariants(disk.log)
     # Time passes: the tombstones' retention time is over.
     expected = table(disk.log)
@@ -276,7 +276,7 @@ def test_a_new_follower_of_a_cleaned_log_knows_its_producers_too() -> None:
     while follower.log_end_offset < disk.log.log_end_offset:
         end = disk.log.log_end_offset
         data = disk.log.read(follower.log_end_offset, max_bytes=200, end_offset=end)
-        follower.append_as_follower(data, gaps=disk.log.offset_gaps.allowed)
+        follower.append_as_follower(data, gaps=disk.log.state.has_gaps)
     assert records(follower) == records(disk.log)
     for sequence in range(3, 8):
         appended = append_keyed(follower, (b"key", b"x"), producer_id=5, sequence=sequence)
@@ -329,12 +329,12 @@ def test_nothing_past_the_high_watermark_or_the_recovery_point_is_cleaned() -> N
     assert asyncio.run(disk.manager.cleaner.clean_filthiest()) is False  # nothing is certain to be on the disk
     disk.high_watermark = bases[3] - 1
     assert disk.clean()
-    assert disk.log.cleaned_to == bases[2]
+    assert disk.log.compaction.cleaned_to == bases[2]
     Model(before, bases[2], bases[-1]).check(records(disk.log))
     assert not disk.clean()
     disk.high_watermark = bases[3]
     assert disk.clean()
-    assert disk.log.cleaned_to == bases[3]
+    assert disk.log.compaction.cleaned_to == bases[3]
 
 
 def test_a_topic_that_is_not_compacted_is_left_alone() -> None:
@@ -358,8 +358,8 @@ def test_the_dirtiest_log_comes_first() -> None:
     fill(other, Random(3), 30)
     other._flusher.flush_now(other.log_end_offset)
     assert disk.clean()
-    assert other.cleaned_to == other.segments.active.base_offset
-    assert disk.log.cleaned_to < disk.log.segments.active.base_offset
+    assert other.compaction.cleaned_to == other.segments.active.base_offset
+    assert disk.log.compaction.cleaned_to < disk.log.segments.active.base_offset
     assert disk.clean()
     assert not disk.clean()
 
@@ -385,7 +385,7 @@ def test_a_round_looks_at_each_log_once_and_again_only_at_what_it_cleans(monkeyp
 
     async def main() -> None:
         cleaner.start()
-        while not all(log.cleaned_to for log in logs[::3]):  # noqa: ASYNC110 - there is no event to wait for
+        while not all(log.compaction.cleaned_to for log in logs[::3]):  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.0001)
         await cleaner.stop()
 
@@ -452,12 +452,12 @@ def test_the_checkpoint_is_kafkas_and_goes_back_with_a_truncation_before_anythin
     assert disk.clean()
     disk.checkpoint()
     text = bytes(disk.disk.files[f"/data/{CLEANER_CHECKPOINT}"].data).decode()
-    assert text == f"0\n1\ntopic 0 {disk.log.cleaned_to}\n"
+    assert text == f"0\n1\ntopic 0 {disk.log.compaction.cleaned_to}\n"
     bases = [segment.base_offset for segment in disk.log.segments]
     disk.log.truncate_to(Offset(bases[2]))
-    assert disk.log.log_end_offset == disk.log.cleaned_to == checkpointed(disk) == bases[2]
+    assert disk.log.log_end_offset == disk.log.compaction.cleaned_to == checkpointed(disk) == bases[2]
     disk.log.truncate_fully_and_start_at(Offset(7))
-    assert disk.log.cleaned_to == 0
+    assert disk.log.compaction.cleaned_to == 0
     assert checkpointed(disk) is None
 
 
@@ -468,8 +468,8 @@ def test_a_checkpoint_past_the_end_of_the_log_is_forgotten() -> None:
     for path in sorted(path for path in disk.disk.files if path.startswith(DIRECTORY) and path.endswith(".log"))[2:]:
         disk.disk.remove(path)
     again = disk.restarted()
-    assert again.log.log_end_offset < disk.log.cleaned_to
-    assert again.log.cleaned_to == 0
+    assert again.log.log_end_offset < disk.log.compaction.cleaned_to
+    assert again.log.compaction.cleaned_to == 0
     assert checkpointed(again) is None
 
 
@@ -479,7 +479,7 @@ def test_a_new_topic_of_the_same_name_is_not_clean() -> None:
     disk.checkpoint()
     disk.manager.delete(KEY)
     disk.log = disk.manager.create("topic", KEY.topic_id, 0, COMPACTED)
-    assert disk.log.cleaned_to == 0
+    assert disk.log.compaction.cleaned_to == 0
     assert checkpointed(disk) is None
 
 
@@ -517,7 +517,7 @@ def test_a_record_that_cannot_be_decoded_makes_a_log_uncleanable_and_is_said_onc
     assert not [name for name in disk.disk.files if name.endswith((".cleaned", ".swap"))]
     append_keyed(disk.log, (b"key", b"value"))
     disk.log.truncate_fully_and_start_at(Offset(0))
-    assert disk.log.uncleanable is None
+    assert disk.log.compaction.uncleanable is None
 
 
 @pytest.mark.slow
@@ -600,7 +600,7 @@ def test_rule_18_a_crash_at_any_step_of_a_cleaning_loses_and_revives_nothing(pow
             copy.power_cut(Random(steps + seed))
         again = CleanedDisk(copy, clock=clock) if power else disk.restarted()
         assert table(again.log) == expected, f"step {steps}"
-        assert not again.log.presumed_id.is_set, f"step {steps} looks like old files that were put back"
+        assert not again.log.state.is_in_doubt, f"step {steps} looks like old files that were put back"
         assert again.log.log_end_offset == before[-1].offset + 1
         assert set(records(again.log)) <= set(before)
         check_invariants(again.log)
@@ -728,7 +728,7 @@ def test_a_batch_as_large_as_a_segment_is_cleaned() -> None:
     for _ in range(3):
         disk.log.append_as_leader(bytearray(big), leader_epoch=LeaderEpoch(0), now_ms=1_000)
     append_keyed(disk.log, *[(b"key-%d" % index, b"last" * 100) for index in range(2_000)])
-    disk.log._roll(disk.log.log_end_offset, 0)
+    disk.log.begin_segment(disk.log.log_end_offset, 0)
     assert disk.clean()
     assert [record.offset for record in records(disk.log)] == [*range(12_000, 17_000)]
     assert shape(disk.log) == [(0, 5_000, 0), (5_000, 10_000, 0), (10_000, 15_000, 3_000), (15_000, 17_000, 2_000)]

@@ -78,7 +78,7 @@ def test_a_tombstone_that_the_map_had_no_space_for_stays_for_its_own_time() -> N
     for _ in range(20):
         append_keyed(disk.log, (b"c", b"later" * 10))
     assert disk.clean()
-    assert disk.log.cleaned_to < 4
+    assert disk.log.compaction.cleaned_to < 4
     cleaner._config = replace(cleaner._config, dedupe_buffer_size=1 << 20)
     disk.clock.advance(1_000)
     assert disk.clean()
@@ -114,14 +114,14 @@ def test_a_log_that_cannot_be_cleaned_does_not_keep_the_others_dirty(
         disk.manager.cleaner.start()
         try:
             async with asyncio.timeout(5):
-                while not other.cleaned_to:  # noqa: ASYNC110 - there is no event to wait for
+                while not other.compaction.cleaned_to:  # noqa: ASYNC110 - there is no event to wait for
                     await asyncio.sleep(0.002)
         finally:
             await disk.manager.cleaner.stop()
 
     asyncio.run(main())
-    assert disk.log.cleaned_to == 0
-    assert (disk.log.uncleanable is None) == (mishap == "disk")
+    assert disk.log.compaction.cleaned_to == 0
+    assert (disk.log.compaction.uncleanable is None) == (mishap == "disk")
 
 
 @pytest.mark.parametrize("error", [OSError(errno.EIO, "bad sector"), AssertionError("a bug")])
@@ -148,12 +148,12 @@ def test_a_log_that_cannot_be_looked_at_does_not_keep_the_others_dirty(
     async def main() -> None:
         cleaner.start()
         async with asyncio.timeout(5):
-            while not other.cleaned_to:  # noqa: ASYNC110 - there is no event to wait for
+            while not other.compaction.cleaned_to:  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(0.001)
         await cleaner.stop()
 
     run_in_line(main())
-    assert not disk.log.cleaned_to
+    assert not disk.log.compaction.cleaned_to
 
 
 def test_times_that_no_batch_can_hold_keep_no_log_from_being_cleaned() -> None:
@@ -163,9 +163,9 @@ def test_times_that_no_batch_can_hold_keep_no_log_from_being_cleaned() -> None:
     late = signed_batch(header.replace(base_timestamp=2**63 - 1, max_timestamp=2**63 - 1), bytes(plain[HEADER_SIZE:]))
     disk.log.append_as_leader(bytearray(late), leader_epoch=LeaderEpoch(0), now_ms=0)
     append_keyed(disk.log, (b"a", b"newer"))
-    disk.log._roll(disk.log.log_end_offset, 0)
+    disk.log.begin_segment(disk.log.log_end_offset, 0)
     assert disk.clean()
-    assert disk.log.uncleanable is None
+    assert disk.log.compaction.uncleanable is None
     assert [(record.offset, record.key) for record in records(disk.log)] == [(1, b"b"), (2, b"a")]
 
 
@@ -219,7 +219,7 @@ def test_a_cleaning_ends_when_the_topic_is_no_longer_compacted() -> None:
 
     asyncio.run(main())
     assert records(disk.log) == before
-    assert disk.log.cleaned_to == 0
+    assert disk.log.compaction.cleaned_to == 0
     assert not [name for name in disk.disk.files if name.endswith((".cleaned", ".swap"))]
 
 
@@ -239,4 +239,4 @@ def test_no_more_is_read_for_a_topic_that_is_no_longer_compacted(monkeypatch: py
     assert not disk.clean()
     assert len(files) == 1
     assert records(disk.log) == before
-    assert disk.log.is_complete_below(Offset(0))
+    assert disk.log.compaction.is_complete_below(Offset(0))

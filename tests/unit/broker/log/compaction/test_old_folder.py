@@ -26,7 +26,7 @@ def test_rule_41_a_deleted_key_does_not_outlast_its_tombstone_in_an_old_folder(c
     append_keyed(disk.log, (b"deleted", None))
     fill(disk)
     if copy == "shorter":  # as on a follower that has copied gaps, this says nothing of its own compaction
-        disk.log.will_be_cleaned_by(Offset(disk.log.log_end_offset))
+        disk.log.compaction.will_be_cleaned_by(Offset(disk.log.log_end_offset))
     old = stopped(disk)
     disk = CleanedDisk(disk.disk)
     assert disk.clean()

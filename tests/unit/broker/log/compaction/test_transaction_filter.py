@@ -63,12 +63,12 @@ def test_cleaning_stops_at_an_open_transaction() -> None:
     first_open = log.log_end_offset - 1
     fill_up(log)
     assert disk.clean()
-    assert log.cleaned_to <= first_open
+    assert log.compaction.cleaned_to <= first_open
     assert not disk.clean()
     end(log, 7, epoch=1, version=2)
     fill_up(log)
     assert disk.clean()
-    assert log.cleaned_to > first_open
+    assert log.compaction.cleaned_to > first_open
 
 
 def test_the_marker_may_lie_past_the_end_of_the_cleaning() -> None:
@@ -100,9 +100,9 @@ def test_a_log_that_loses_the_marker_again_is_not_whole() -> None:
     marker_offset = end(log, 7, epoch=1, version=2, commits=False).base_offset
     fill_up(log)
     assert disk.clean()
-    assert log.cleaned_to <= marker_offset
+    assert log.compaction.cleaned_to <= marker_offset
     assert not [header for header in headers(log) if header.is_transactional and not header.is_control]
-    assert not log.is_complete_below(Offset(marker_offset))
+    assert not log.compaction.is_complete_below(Offset(marker_offset))
 
 
 @pytest.mark.parametrize("is_marker_cleaned", [False, True])
@@ -118,10 +118,10 @@ def test_a_log_that_loses_the_commit_of_a_record_that_has_replaced_another_is_no
     marker_offset = end(log, 7, epoch=1, version=2).base_offset
     fill_up(log, 12 if is_marker_cleaned else 0)
     assert disk.clean()
-    assert (log.cleaned_to > marker_offset) is is_marker_cleaned
+    assert (log.compaction.cleaned_to > marker_offset) is is_marker_cleaned
     assert [each.value for each in read_committed(log, 0) if each.key == b"key"] == [b"new"]
-    assert not log.is_complete_below(Offset(marker_offset))
-    assert log.is_complete_below(log.cleaned_to) is is_marker_cleaned
+    assert not log.compaction.is_complete_below(Offset(marker_offset))
+    assert log.compaction.is_complete_below(log.compaction.cleaned_to) is is_marker_cleaned
 
 
 @pytest.mark.parametrize("commits", [True, False])

@@ -60,10 +60,11 @@ def test_a_log_is_created_where_it_was_asked_for_or_on_the_next_disk_that_works(
     assert filled(dirs, 0, 1).directory == "/b/t-1"
 
 
-def test_a_single_directory_has_the_files_that_it_always_had() -> None:
+def test_a_single_directory_names_no_others() -> None:
     disk = FakeFileSystem()
     dirs = registered(disk, "/a")
-    assert disk.contents()["/a/meta.properties"].count(b"=") == 4
+    properties = dirs.managers[0].claim.properties
+    assert (properties.siblings, properties.broker_directory_id) == ((), None)
     assert dirs.log_dir_id == dirs.managers[0].log_dir_id
 
 

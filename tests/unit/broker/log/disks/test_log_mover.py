@@ -61,7 +61,7 @@ def test_rule_46_a_log_moves_with_all_its_files_while_it_grows_and_loses_old_seg
         log = filled(dirs, 20)
         write(log, 5)
         end(log, 5, commits=False)
-        log.will_be_cleaned_by(Offset(3))
+        log.compaction.will_be_cleaned_by(Offset(3))
 
         def use(step: int) -> None:
             if step < 40:

@@ -17,11 +17,12 @@ from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import append_keyed, run_in_line
 from harness.log_builder import append, content, end, offsets, write
+from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.scrub import scrub_log
+from klamm.broker.log.scrub import check_small_files, scrub_log
 from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
 from klamm.cluster.process.file_system import RealFileSystem
@@ -62,7 +63,7 @@ def fill(manager: LogManager, rounds: range) -> None:
     manager.logs.high_watermark_of = lambda key: manager.logs[key].log_end_offset
     for each in (log, compacted):
         run_in_line(each.flush_if_due())
-    compacted.will_be_cleaned_by(compacted.log_end_offset)
+    compacted.compaction.will_be_cleaned_by(compacted.log_end_offset)
     if rounds.start == 0:
         assert run_in_line(manager.cleaner.clean_filthiest())
     manager.checkpointer.write()
@@ -99,7 +100,7 @@ def served(manager: LogManager) -> list[object]:
     seen: list[object] = [manager.log_dir_id, manager.cluster_id]
     for log in (manager.logs[KEY], manager.logs[COMPACTED_KEY]):
         start, end_offset = log.log_start_offset, log.log_end_offset
-        seen += [start, end_offset, content(log), log.epoch_cache.entries, log.cleaned_by, bool(log.damage)]
+        seen += [start, end_offset, content(log), log.epoch_cache.entries, log.state.cleaned_by, bool(log.damage)]
         seen += [log.aborted_transactions(start, end_offset), log.last_stable_offset(end_offset)]
         seen += [[log.offset_for_timestamp(2_000 + number) for number in range(10)]]
         seen += [[segment.largest for segment in log.segments]]
@@ -145,7 +146,7 @@ def test_rule_40_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> 
     whole, older = stopped(stop), _history(stop)[1]
     expected = served(opened(stopped(stop)))
     kinds = {path.rpartition("/")[2].lstrip("0123456789") for path in small_files(whole)}
-    assert kinds >= {".index", ".timeindex", ".txnindex", ".snapshot", ".summary", "offset-gaps", "klamm-checkpoint"}
+    assert kinds >= {".index", ".timeindex", ".txnindex", ".snapshot", ".summary", "klamm-state", "klamm-checkpoint"}
     for path in samples(whole):
         for what, damage in damages(path, whole.contents()[path], older.get(path), 2 if "000" in path else 6):
             disk = stopped(stop)
@@ -206,7 +207,7 @@ def test_a_clean_start_needs_no_batch_and_no_index() -> None:
 def check_all(manager: LogManager) -> None:
     for log in manager.logs.values():
         for segment in tuple(log.segments):
-            log.check_indexes(segment, is_wrong=False)
+            check_small_files(log, segment)
     manager.checkpointer.files.verify()
     manager.checkpointer.write()
 
@@ -744,14 +745,23 @@ def test_a_file_has_another_id_than_its_copy(tmp_path: Path) -> None:
     assert disk.file_id(str(tmp_path / "none")) is None
 
 
-def test_rule_40_a_young_log_gets_its_topic_id_back_from_the_metadata() -> None:
+def test_rule_40_a_young_log_gets_its_topic_id_back_from_its_state_file() -> None:
     disk, _, _ = with_unsynced_batches("killed")
+    written = disk.contents()["/data/t-0/partition.metadata"]
     disk.flip_bit("/data/t-0/partition.metadata", 8 * 21 + 5)
-    manager = opened(disk)
-    assert KEY not in manager.logs
-    manager.restore_topic_id(TopicPartition("t", 0), COMPACTED_KEY.topic_id)
-    assert COMPACTED_KEY not in manager.logs
-    manager.restore_topic_id(TopicPartition("t", 0), KEY.topic_id)
-    assert manager.logs[KEY].log_end_offset == 10
-    disk.crash()
     assert opened(disk).logs[KEY].log_end_offset == 10
+    assert disk.contents()["/data/t-0/partition.metadata"] == written
+
+
+@pytest.mark.parametrize("stop", STOPS)
+def test_rule_24_a_topic_id_that_an_operator_has_written_counts_if_the_cluster_has_it(stop: str) -> None:
+    expected, disk = content(opened(stopped(stop)).logs[KEY]), stopped(stop)
+    key = KEY._replace(topic_id=UUID(int=9))
+    write_topic_id(disk, "/data/t-0", key.topic_id)
+    manager = opened(disk)
+    manager.restore_topic_id(TopicPartition("t", 0), UUID(int=8))
+    assert KEY in manager.logs
+    manager.restore_topic_id(TopicPartition("t", 0), key.topic_id)
+    assert content(manager.logs[key]) == expected
+    disk.power_cut(Random(0))
+    assert (content(opened(disk).logs[key], 2), set_aside(disk)) == (expected, [])

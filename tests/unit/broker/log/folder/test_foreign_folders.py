@@ -4,7 +4,6 @@ on other replicas.
 
 from __future__ import annotations
 
-import json
 from itertools import count
 from random import Random
 from uuid import UUID
@@ -46,22 +45,16 @@ def running(disk: FakeFileSystem) -> LogManager:
 
 
 def stopped(stop: str, *, start: int = 0) -> FakeFileSystem:
-    """The folder after this kind of stop. "older" is a clean stop of a version without checksums."""
+    """The folder after this kind of stop."""
     disk = FakeFileSystem()
     manager = running(disk)
     log_of(manager, "pay-0").advance_log_start_to(Offset(start))
     manager.checkpointer.write()
-    if stop in ("clean", "older"):
+    if stop == "clean":
         assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     disk.crash()
     if stop == "rebooted":
         disk.overwrite("/data/.klamm_run", None)
-    if stop == "older":
-        marker = json.loads(disk.contents()["/data/.klamm_run"])
-        del marker["lockFile"]
-        disk.overwrite("/data/.klamm_run", json.dumps(marker).encode())
-        for path in [path for path in disk.files if path.endswith((".summary", ".copy", CHECKED))]:
-            disk.overwrite(path, None)
     return disk
 
 
@@ -102,7 +95,7 @@ def is_lost(manager: LogManager, name: str) -> bool:
 # -- two folders with one topic id
 
 
-@pytest.mark.parametrize("stop", ["clean", "killed", "rebooted", "older"])
+@pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
 @pytest.mark.parametrize("copy", ["pay.bak-0", "old.pay-0"])
 def test_rule_40_a_copy_of_a_folder_does_not_take_the_place_of_the_log(stop: str, copy: str) -> None:
     disk = stopped(stop)
@@ -110,7 +103,7 @@ def test_rule_40_a_copy_of_a_folder_does_not_take_the_place_of_the_log(stop: str
     manager = opened(disk)
     assert all(is_whole(manager, name) for name in ENDS)
     assert strays(disk) == {"pay-0": 12}
-    assert reports_clean(manager) == (stop in ("clean", "older"))
+    assert reports_clean(manager) == (stop == "clean")
 
 
 @pytest.mark.parametrize("copy", ["pay-00", "pay-0-20260101120000"])
@@ -132,7 +125,8 @@ def test_rule_40_a_folder_that_was_copied_over_another_topic_is_set_aside(stop: 
 
 
 def test_rule_40_no_folder_is_served_if_nothing_shows_which_is_the_copy() -> None:
-    disk = stopped("older")
+    disk = stopped("clean")
+    disk.overwrite(CHECKED, None)
     copy_folders(disk, {"zzz-0": "pay-0"})
     manager = opened(disk)
     assert is_lost(manager, "pay-0") and is_lost(manager, "zzz-0")
@@ -140,7 +134,7 @@ def test_rule_40_no_folder_is_served_if_nothing_shows_which_is_the_copy() -> Non
 
 
 @pytest.mark.parametrize("stop", ["clean", "killed"])
-@pytest.mark.parametrize("name", ["partition.metadata", f"{0:020d}.summary"])
+@pytest.mark.parametrize("name", ["partition.metadata", "klamm-state", f"{0:020d}.summary"])
 @pytest.mark.parametrize("source", ["zzz-0", "pay-1"])
 def test_rule_40_one_small_file_of_another_partition_does_not_cost_the_log(stop: str, name: str, source: str) -> None:
     disk = stopped(stop)
@@ -173,7 +167,7 @@ def test_rule_40_a_log_is_never_served_from_a_folder_with_another_name() -> None
 # -- partitions of one topic
 
 
-@pytest.mark.parametrize("stop", ["clean", "killed", "rebooted", "older"])
+@pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
 @pytest.mark.parametrize("sources", [{"pay-0": "pay-1"}, {"pay-1": "pay-0"}, {"pay-0": "pay-1", "pay-1": "pay-0"}])
 def test_rule_40_the_folder_of_another_partition_is_set_aside(stop: str, sources: dict[str, str]) -> None:
     disk = stopped(stop)
@@ -202,7 +196,7 @@ def crashed(manager: LogManager) -> FakeFileSystem:
 
 
 @pytest.mark.parametrize("sources", [{"pay-0": "pay-1"}, {"pay-0": "pay-1", "pay-1": "pay-0"}])
-def test_rule_40_the_checkpoint_tells_logs_without_a_summary_apart(sources: dict[str, str]) -> None:
+def test_rule_40_the_state_file_tells_logs_without_a_summary_apart(sources: dict[str, str]) -> None:
     disk = crashed(killed_with_one_segment_each((b"pay-0", b"pay-1")))
     copy_folders(disk, sources)
     manager = opened(disk)
@@ -222,18 +216,9 @@ def test_partitions_may_begin_with_the_same_batch(is_replaced: bool) -> None:
     assert reports_clean(again) and not strays(disk)
 
 
-def test_rule_40_a_log_without_summaries_that_has_grown_since_the_clean_stop_is_set_aside() -> None:
-    disk = stopped("older")
-    copy_folders(disk, {"pay-0": "pay-1"})
-    for path in [path for path in disk.files if path.endswith("-offset-checkpoint")]:  # as if from another broker
-        disk.overwrite(path, disk.contents()[path].replace(b"pay 1 ", b"abc 1 "))
-    assert is_lost(opened(disk), "pay-0") and strays(disk) == {"pay-0": 20}
-
-
-@pytest.mark.parametrize("stop", ["clean", "older"])
 @pytest.mark.parametrize("wrong", [b"10", b"20"])
-def test_a_damaged_recovery_point_does_not_make_a_log_foreign(stop: str, wrong: bytes) -> None:
-    disk, path = stopped(stop), "/data/recovery-point-offset-checkpoint"
+def test_a_damaged_recovery_point_does_not_make_a_log_foreign(wrong: bytes) -> None:
+    disk, path = stopped("clean"), "/data/recovery-point-offset-checkpoint"
     disk.overwrite(path, disk.contents()[path].replace(b"pay 0 12", b"pay 0 " + wrong))
     manager = opened(disk)
     assert all(is_whole(manager, name) for name in ENDS) and not strays(disk)
@@ -244,42 +229,28 @@ def test_a_damaged_recovery_point_does_not_make_a_log_foreign(stop: str, wrong: 
 
 def with_wrong_start(stop: str, checked: bytes | None, wrong: int) -> FakeFileSystem:
     disk = stopped(stop, start=3)
-    if stop != "older":
-        disk.overwrite(CHECKED, checked)
+    disk.overwrite(CHECKED, checked)
     disk.overwrite(STARTS, disk.contents()[STARTS].replace(b"pay 0 3", b"pay 0 %d" % wrong))
     return disk
 
 
 def start_of(manager: LogManager) -> tuple[int, int, int]:
     log = log_of(manager, "pay-0")
-    return log.log_start_offset, log.start_mark.explained_to, log.log_end_offset
+    return log.log_start_offset, log.state.explained_to, log.log_end_offset
 
 
-@pytest.mark.parametrize(
-    ("stop", "checked", "wrong", "start"),
-    [
-        *((stop, b"damaged", wrong, 3) for stop in ("clean", "killed") for wrong in (3, 7, 93)),
-        *((stop, None, wrong, start) for stop in ("clean", "older") for wrong, start in ((3, 3), (7, 7), (93, 3))),
-        *(("rebooted", b"damaged", wrong, start) for wrong, start in ((3, 3), (7, 7), (93, 3))),
-    ],
-)
+@pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
+@pytest.mark.parametrize("checked", [None, b"damaged"])
+@pytest.mark.parametrize("wrong", [3, 7, 93])
 def test_rule_40_a_log_start_that_nothing_confirms_explains_no_deletion(
-    stop: str, checked: bytes | None, wrong: int, start: int
+    stop: str, checked: bytes | None, wrong: int
 ) -> None:
     disk = with_wrong_start(stop, checked, wrong)
     for _ in range(2):
         manager = opened(disk)
-        assert start_of(manager) == (start, 3, 12)
+        assert start_of(manager) == (3, 3, 12)
         manager.checkpointer.write()
         disk.crash()
-
-
-def test_an_older_version_may_have_lost_the_cut_of_its_epochs_in_a_power_cut() -> None:
-    disk = stopped("older", start=3)
-    for path in ("/data/.klamm_run", "/data/.kafka_cleanshutdown"):
-        disk.overwrite(path, None)
-    disk.overwrite("/data/pay-0/leader-epoch-checkpoint", b"0\n1\n0 0\n")
-    assert start_of(opened(disk)) == (3, 3, 12)
 
 
 @pytest.mark.slow

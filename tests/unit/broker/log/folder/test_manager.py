@@ -556,6 +556,7 @@ def test_a_crash_while_a_log_was_made_leaves_no_log(cut: str, place: Place) -> N
         del disk.files[f"/data/t-0/{0:020d}.log"]
         assert opened(place).logs[KEY].log_end_offset == 0
         return
+    del disk.files["/data/t-0/klamm-state"]  # it is written after the topic id
     metadata = disk.files.pop("/data/t-0/partition.metadata")
     if cut == "no files":
         del disk.files[f"/data/t-0/{0:020d}.log"]
@@ -573,7 +574,7 @@ def test_rule_24_a_log_without_topic_id_is_kept_or_set_aside(place: Place, epoch
     disk, _ = place
     log = filled(place).logs[KEY]
     disk.crash()
-    for path in [path for path in disk.files if path.endswith(("partition.metadata", ".summary"))]:
+    for path in [path for path in disk.files if path.endswith(("partition.metadata", "klamm-state", ".summary"))]:
         del disk.files[path]
     manager = opened(place)
     if restarts:  # before the metadata are known, which leaves the placeholder in summaries and the checkpoint
@@ -621,7 +622,7 @@ def test_the_background_flushes_what_is_rolled_or_asked_for(place: Place) -> Non
         log = manager.create("t", TOPIC_ID, 0, CONFIG)
         while log.segment_count < 3:
             append(log, b"x" * 30)
-        base = log._segments.active.base_offset
+        base = log.segments.active.base_offset
         await _until(lambda: log.recovery_point == base)
         clock.advance(50)
         checkpoint = "/data/recovery-point-offset-checkpoint"

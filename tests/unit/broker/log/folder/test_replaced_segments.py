@@ -61,7 +61,7 @@ def test_rule_40_no_read_serves_a_file_that_was_copied_over_a_segment(
 
 
 @pytest.mark.parametrize("is_stray_write", [False, True])
-def test_rule_40_a_newest_segment_that_begins_too_early_is_foreign_unless_its_index_fits(is_stray_write: bool) -> None:
+def test_rule_40_a_newest_segment_that_begins_with_a_foreign_batch_is_set_aside(is_stray_write: bool) -> None:
     folder = Folder()
     folder.write("ab")
     folder.roll()
@@ -71,7 +71,8 @@ def test_rule_40_a_newest_segment_that_begins_too_early_is_foreign_unless_its_in
     size = ends_of(before[FOREIGN])[0] if is_stray_write else len(before[FOREIGN])
     folder.disk.overwrite(path, before[FOREIGN][:size] + before[path][size:])
     scrub(folder)
-    assert ranges(folder.log()) == [(2, 3 if is_stray_write else 6)]
+    assert ranges(folder.log()) == [(2, 6)]
+    assert set_aside(folder.disk) == [before[FOREIGN][:size] + before[path][size:]]
 
 
 def test_a_read_at_the_end_of_the_log_asks_the_disk_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -202,6 +203,6 @@ def test_rule_40_the_summary_of_the_last_stop_does_not_count_against_a_segment_t
     folder.write("cd")
     folder.roll()
     log.damage.state_was_rebuilt()
-    log.will_be_cleaned_by(Offset(4))
+    log.compaction.will_be_cleaned_by(Offset(4))
     scrub(folder)
     assert (set_aside(folder.disk), ranges(log)) == ([], [])

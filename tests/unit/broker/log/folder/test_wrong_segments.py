@@ -1,4 +1,4 @@
-"""Rule 40: a file that differs from its summary is set aside, unless it can have become of what the summary knows."""
+"""Rule 40: a segment that contradicts a current summary is set aside, and an old summary costs no good segment."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Folder:
 
     def roll(self, partition: int = 0) -> None:
         log = self.log(partition)
-        log.internals[-1](log.log_end_offset, 0)
+        log.begin_segment(log.log_end_offset, 0)
         run_in_line(log.flush())
 
     def compact(self, partition: int = 0) -> None:
@@ -295,9 +295,9 @@ def test_rule_41_segments_from_before_a_join_stay_and_are_marked_as_old(stop: st
     expected = content(folder.log())
     assert run_in_line(folder.manager.cleaner.clean_filthiest())
     folder.restart(lambda _: {}, stop)
-    assert not folder.log().presumed_id.is_set
+    assert not folder.log().state.is_in_doubt
     for changes in (older, {}):  # the first start replaces the summary that showed it
         folder.restart(lambda _, changes=changes: changes, stop)  # type: ignore[misc]
         log = folder.log()
         assert (content(log), set_aside(folder.disk), ranges(log)) == (expected, [], [])
-        assert (log.presumed_id.has_old_segments, log.cleaned_to) == (True, 0)
+        assert (log.state.has_old_segments, log.compaction.cleaned_to) == (True, 0)

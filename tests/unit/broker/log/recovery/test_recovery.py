@@ -333,7 +333,7 @@ def test_rule_12_a_log_of_which_all_was_deleted_still_knows_its_last_epoch(clean
     for _ in range(2):
         again = reopened(disk, clean=clean, recovery_point=end, log_start_offset=end)
         assert again.epoch_cache.entries == ((2, end),)
-        assert not again.is_cut
+        assert again.shortening is None
 
 
 def test_a_log_start_that_goes_back_takes_the_epochs_along() -> None:

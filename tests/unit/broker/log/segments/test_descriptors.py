@@ -178,7 +178,7 @@ def test_compaction_waits_for_a_descriptor_before_it_puts_a_segment_in_place() -
 
     run_in_line(main())
     assert cleaned.log.failure is None
-    assert cleaned.log.cleaned_to > 0
+    assert cleaned.log.compaction.cleaned_to > 0
     assert table(cleaned.log) == expected
 
 

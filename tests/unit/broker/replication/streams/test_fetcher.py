@@ -51,7 +51,7 @@ class Stream:
 
 def replica(number: int) -> Any:
     log = SimpleNamespace(epoch_cache=SimpleNamespace(latest_epoch=None), log_end_offset=0, log_start_offset=0)
-    log.offset_gaps = SimpleNamespace(allowed=False)
+    log.state = SimpleNamespace(has_gaps=False)
     return SimpleNamespace(
         compaction=SimpleNamespace(recopy_reason=None),
         key=(bytes(16), number),

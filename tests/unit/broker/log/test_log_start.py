@@ -12,7 +12,7 @@ import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, new_log, reopened
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.start_mark import StartMark
+from klamm.broker.log.state_file import STATE_FILE, read_state
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 
@@ -54,7 +54,8 @@ def test_rule_36_wherever_the_power_fails_no_deleted_segment_passes_for_a_missin
             break
         names = disk.list_folder(DIRECTORY)
         first = min((int(name[:20]) for name in names if name.endswith(".log")), default=None)
-        assert first is None or StartMark(disk, DIRECTORY).load(names, Offset(0), first) == first
+        stored = read_state(disk, DIRECTORY).stored
+        assert stored is not None and (first is None or stored.log_start_offset >= first)
     assert changes > 3
 
 
@@ -63,7 +64,7 @@ def test_rule_36_the_reason_outlasts_a_restart_and_the_loss_of_the_checkpoint() 
     assert retain(filled(disk)) == 3
     disk.crash()
     log = reopened(disk, log_start_offset=None)
-    assert (log.log_start_offset, log.start_mark.explained_to, log.start_mark.due_ms) == (12, 12, NOW_MS)
+    assert (log.log_start_offset, log.state.explained_to, log.state.due_ms) == (12, 12, NOW_MS)
 
 
 def test_what_is_deleted_for_its_size_is_due_by_any_clock() -> None:
@@ -71,13 +72,13 @@ def test_what_is_deleted_for_its_size_is_due_by_any_clock() -> None:
     retain(log)
     log.update_config(replace(SMALL, retention_ms=None, retention_bytes=1))
     assert log.delete_old_segments(NOW_MS, log.log_end_offset) == 1
-    assert (log.start_mark.explained_to, log.start_mark.due_ms) == (16, 0)
+    assert (log.state.explained_to, log.state.due_ms) == (16, 0)
 
 
 def test_a_checkpoint_explains_a_start_that_deleted_no_segment() -> None:
     disk = FakeFileSystem()
     filled(disk).close()
-    assert reopened(disk, clean=True, log_start_offset=2).start_mark.explained_to == 2
+    assert reopened(disk, clean=True, log_start_offset=2).state.explained_to == 2
 
 
 def test_rule_36_a_start_that_nothing_explains_is_not_explained_by_the_next_checkpoint() -> None:
@@ -85,28 +86,30 @@ def test_rule_36_a_start_that_nothing_explains_is_not_explained_by_the_next_chec
     start_over(filled(disk))
     disk.crash()
     log = reopened(disk, log_start_offset=50)
-    assert (log.log_start_offset, log.start_mark.explained_to) == (50, 0)
+    assert (log.log_start_offset, log.state.explained_to) == (50, 0)
     assert not log.advance_log_start_to(Offset(50))  # as DeleteRecords does
     disk.crash()
-    assert reopened(disk, log_start_offset=50).start_mark.explained_to == 50
+    assert reopened(disk, log_start_offset=50).state.explained_to == 50
 
 
-def test_a_log_that_starts_over_at_a_lower_offset_takes_its_mark_back() -> None:
+def test_a_log_that_starts_over_at_a_lower_offset_forgets_its_old_start() -> None:
     disk = FakeFileSystem()
     log = filled(disk)
     retain(log)
     log.truncate_fully_and_start_at(Offset(0))
-    assert not [name for name in disk.list_folder(DIRECTORY) if name.endswith(".start")]
+    disk.crash()
+    again = reopened(disk)
+    assert (again.log_start_offset, again.state.explained_to) == (0, 0)
 
 
-def test_nothing_is_deleted_if_the_mark_fails_unless_only_the_deletion_can_make_space() -> None:
+def test_nothing_is_deleted_if_the_state_file_fails_unless_only_the_deletion_can_make_space() -> None:
     disk = FakeFileSystem()
     log = filled(disk)
-    disk.fail_next("open", path_end=".start")
+    disk.fail_next("pwrite", path_end=STATE_FILE)
     with pytest.raises(KafkaStorageError):
         retain(log)
     assert log.segment_count == 5
-    disk.fail_next("open", errno.ENOSPC, path_end=".start")
+    disk.fail_next("pwrite", errno.ENOSPC, path_end=STATE_FILE)
     assert retain(log) == 3
 
 

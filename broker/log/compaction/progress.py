@@ -1,0 +1,61 @@
+"""How far one log is compacted, and how far its compaction may go (rule 41)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ....proto.identifiers import LeaderEpoch, Offset
+from ..epoch_cache import EpochCache
+from ..log_state import LogState
+
+NO_LIMIT: Final = 2**63 - 1
+
+
+class CompactionProgress:
+    """What the cleaner and replication know about the compaction of one log."""
+
+    def __init__(self, state: LogState, epochs: EpochCache, write_checkpoints: Callable[[], None]) -> None:
+        self._state = state
+        self._epochs = epochs
+        self._write_checkpoints = write_checkpoints
+        self._owes_checkpoint = False  # a lower `cleaned_to` could not be written yet
+        self.cleaned_to = Offset(0)
+        """Compaction has processed everything below this offset (Kafka's cleaner checkpoint)."""
+        self.uncleanable: str | None = None
+        """Why compaction skips this log until the next start."""
+        self.removable_below: Callable[[], int] = _no_limit
+        """Returns the offset up to which all replicas are compacted. Replication sets it."""
+        self.on_cleaned: Callable[[int], None] | None = None
+        """Called after each compaction, with the end of what it had to keep for other replicas; 0 if nothing."""
+
+    def will_be_cleaned_by(self, offset: Offset, epoch_of_last: LeaderEpoch | None = None) -> None:
+        """Notes on disk that records may be missing from now on, because later ones below `offset` replaced them.
+        `epoch_of_last` is the leader epoch of the last of those, if they are not all here yet. Blocks.
+
+        :raises OSError: the disk failed.
+        """
+        offset = max(self.cleaned_to, offset)
+        epoch = epoch_of_last if epoch_of_last is not None else self._epochs.epoch_for_offset(offset - 1)
+        self._state.allow_gaps(offset, epoch or 0)
+
+    def is_complete_below(self, offset: Offset) -> bool:
+        """False if records below `offset` may be missing because records at or after it replaced them.
+
+        False does not mean that any is missing. A follower does not know the exact offset: it takes the end of the
+        chunk in which it finds a gap, and the last records of that need not be committed.
+        """
+        return offset >= max(self.cleaned_to, self._state.cleaned_by)
+
+    def uncleaned_from(self, offset: Offset) -> None:
+        """Makes compaction process the log again from `offset` on. Blocks. :raises OSError: the disk failed."""
+        if offset < self.cleaned_to:
+            self.cleaned_to = offset
+            self._owes_checkpoint = True
+        if self._owes_checkpoint:
+            self._write_checkpoints()
+            self._owes_checkpoint = False
+
+
+def _no_limit() -> int:
+    return NO_LIMIT

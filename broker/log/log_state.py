@@ -1,0 +1,243 @@
+"""What a log must remember beside its batches. It is kept in `klamm-state` (see `state_file.py`).
+
+    field                what it says                                                     on disk before
+    topic_id, partition  whose log this is                                                the first flush ends
+    generation           how often batches were replaced; see `summaries.py`              a summary repeats it
+    log_start_offset     where the log starts, so a missing first segment is noticed      a segment below it is deleted
+    explained_to         retention or DeleteRecords deleted what is below (rule 36)       (with the log start)
+    due_ms               the leader's time at that deletion, if age was the reason        (with the log start)
+    cleaned_by           compaction has left gaps, because of records below this offset   the first gap is
+    removed_below        tombstones and markers below it may be gone (rule 41)            they are removed
+    copied_clean_below   the log was copied from logs that were compacted up to here      the records are copied
+    truncation_pending   a truncated tail may still be on disk                            (it need only survive a kill)
+    doubt                the log must be compared with another replica's                  its evidence is removed
+
+Only compaction makes gaps in the offsets. In any other log, each batch begins where the previous one ended, and
+anything else is damage (rule 18). A log that is truncated below `cleaned_by` lacks records whose replacements are gone
+too. `cleaned_by_epoch`, the leader epoch of the last record below that offset, lets a later leader detect this.
+
+Methods that change a field block, and raise OSError if the disk fails. The field then keeps its old value.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from ...cluster.process.file_system import is_out_of_space, sync_file, write_all
+from ...proto.identifiers import LeaderEpoch, Offset, TopicId
+from .log_storage import LogStorage
+from .state_file import NO_GAPS, STATE_FILE, Doubt, FoundState, StoredState, read_state
+
+logger = logging.getLogger(__name__)
+
+
+class LogState:
+    """The state of one open log."""
+
+    def __init__(self, storage: LogStorage, stored: StoredState) -> None:
+        self._storage = storage
+        self.stored = stored
+        self.has_gaps = stored.cleaned_by != NO_GAPS  # an attribute, because every read needs it
+        # These two may be ahead of the file, which gets them with the next log start.
+        self.explained_to = stored.explained_to
+        self.due_ms = stored.due_ms
+        self._changes = 1  # counts those that need a sync; the last process may have left one
+        self._changes_synced = 0
+        self._is_name_synced = False
+
+    # -- the file
+
+    @property
+    def path(self) -> str:
+        return f"{self._storage.directory}/{STATE_FILE}"
+
+    def write(self, stored: StoredState, *, needs_sync: bool = True) -> None:
+        """Overwrites the file, or creates it. Does not wait for the disk."""
+        file_system = self._storage.file_system
+        if file_system.status(self.path) is None:
+            self._is_name_synced, needs_sync = False, True
+        descriptor = self._storage.pool.with_descriptor_retry(lambda: file_system.open(self.path, create=True))
+        try:
+            write_all(file_system, descriptor, stored.encode(), 0)
+        finally:
+            file_system.close(descriptor)
+        self._take(stored)
+        if needs_sync:
+            self._changes += 1
+
+    def _take(self, stored: StoredState) -> None:
+        self.stored, self.has_gaps = stored, stored.cleaned_by != NO_GAPS
+
+    def sync(self, *, with_name: bool = True) -> None:
+        """Returns once the file is on disk. It may be called in a thread."""
+        changes, storage = self._changes, self._storage
+        if self._changes_synced < changes:
+            sync_file(storage.file_system, self.path)
+            self._changes_synced = changes
+        if with_name and not self._is_name_synced:
+            storage.file_system.sync_folder(storage.directory)
+            self._is_name_synced = True
+
+    def store(self, stored: StoredState) -> None:
+        """Writes the file and waits for the disk."""
+        before = self.stored
+        self.write(stored)
+        try:
+            self._storage.pool.with_descriptor_retry(self.sync)
+        except OSError:
+            self._take(before)  # so that the caller's next attempt writes it again
+            raise
+
+    def store_if_space(self, stored: StoredState) -> None:
+        """Like `store`, but on a full disk the change lasts only until the broker stops, or the scrub writes it. That
+        happens on file systems that never overwrite in place, and there a log must still be able to free space.
+        """
+        try:
+            self.store(stored)
+        except OSError as error:
+            self._tolerate_full_disk(stored, error)
+
+    def _tolerate_full_disk(self, stored: StoredState, error: OSError) -> None:
+        if not is_out_of_space(error):
+            raise error
+        logger.warning("log_state_not_written path=%s error=%s", self.path, error)
+        self._take(stored)
+
+    def verify(self) -> None:
+        """Reads the file again, and replaces it if it is damaged, old or missing."""
+        if read_state(self._storage.file_system, self._storage.directory) != FoundState(self.stored, True):
+            self.store(self.stored)
+            self._storage.note_rebuilt(f"{self.path} is damaged, old or missing", "memory")
+
+    # -- identity
+
+    @property
+    def topic_id(self) -> TopicId:
+        return self.stored.topic_id
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """True if this log may lead only if no other can, and must be compared with its leader's as a follower."""
+        return self.stored.doubt != Doubt.NONE
+
+    @property
+    def has_old_segments(self) -> bool:
+        return self.stored.doubt == Doubt.OLD_SEGMENTS
+
+    def note_old_segments(self) -> None:
+        """Notes that the log may have records whose tombstones or markers are gone."""
+        logger.error("old_segments_found folder=%s", self._storage.directory)
+        self.store_if_space(self.stored._replace(doubt=Doubt.OLD_SEGMENTS))
+
+    def clear_doubt(self) -> None:
+        """Call this when the log was elected, or found to match its leader's. A failure is only logged, because the
+        worst result is another comparison after a restart.
+        """
+        if self.is_in_doubt:
+            self._take(self.stored._replace(doubt=Doubt.NONE))
+            try:
+                self.store(self.stored)
+            except OSError as error:
+                logger.warning("log_state_not_written path=%s error=%s", self.path, error)
+
+    # -- the log start
+
+    @property
+    def is_start_unexplained(self) -> bool:
+        """True if the file says that the log starts later than any deletion explains."""
+        return self.stored.explained_to < self.stored.log_start_offset
+
+    def explain(self, offset: int, log_start_offset: Offset) -> None:
+        """Notes that the records below `offset` were deleted on purpose. A failure is only logged."""
+        if offset > self.explained_to:
+            self.explained_to = offset
+            if self.is_start_unexplained:
+                try:
+                    self.write_log_start(log_start_offset)
+                except OSError as error:  # after a restart, followers would keep more than they need
+                    logger.warning("log_state_not_written path=%s error=%s", self.path, error)
+
+    def write_log_start(self, offset: Offset) -> None:
+        """Writes the log start and its explanation, without waiting for the disk."""
+        stored = self._starting_at(offset)
+        if stored != self.stored:
+            try:
+                self.write(stored)
+            except OSError as error:
+                self._tolerate_full_disk(stored, error)
+
+    def store_log_start(self, offset: Offset) -> None:
+        """Returns once the log start is on disk. Call this before the segments below it are deleted."""
+        stored = self._starting_at(offset)
+        if stored != self.stored or (offset > 0 and self._changes_synced < self._changes):
+            self.store_if_space(stored)
+        elif offset > 0:
+            self.sync()
+
+    def _starting_at(self, offset: Offset) -> StoredState:
+        explained_to, due_ms = (self.explained_to, self.due_ms) if offset else (0, 0)
+        return self.stored._replace(log_start_offset=offset, explained_to=explained_to, due_ms=due_ms)
+
+    # -- compaction
+
+    @property
+    def cleaned_by(self) -> Offset:
+        """It is past the log end while a follower still copies those records, or if they were lost."""
+        return Offset(max(self.stored.cleaned_by, 0))
+
+    @property
+    def cleaned_by_epoch(self) -> LeaderEpoch:
+        return LeaderEpoch(self.stored.cleaned_by_epoch)
+
+    @property
+    def removed_below(self) -> int:
+        return self.stored.removed_below
+
+    @property
+    def copied_clean_below(self) -> int:
+        return self.stored.copied_clean_below
+
+    def allow_gaps(self, cleaned_by: int, epoch: int = 0) -> None:
+        """Notes that records may be missing because later ones, below `cleaned_by`, replaced them."""
+        if cleaned_by > self.stored.cleaned_by:
+            self.store(self.stored._replace(cleaned_by=cleaned_by, cleaned_by_epoch=epoch))
+
+    def set_removal_marks(self, removed_below: int, copied_clean_below: int) -> None:
+        if (removed_below, copied_clean_below) != (self.removed_below, self.copied_clean_below):
+            self.store(self.stored._replace(removed_below=removed_below, copied_clean_below=copied_clean_below))
+
+    def note_removed(self, below: int) -> None:
+        """Call this before tombstones or markers below this offset are removed."""
+        self.set_removal_marks(max(self.removed_below, below), self.copied_clean_below)
+
+    def limit_removal_marks(self, offset: int) -> None:
+        """Call this when the offsets from `offset` on will be given to other records."""
+        self.set_removal_marks(min(self.removed_below, offset), min(self.copied_clean_below, offset))
+
+    # -- truncation
+
+    def set_truncation_pending(self, is_pending: bool) -> None:
+        """A truncation does not wait for the disk. If the process is killed before the next flush, this tells the next
+        one to sync it. A failure is only logged, because it matters only if a kill and a power cut follow soon.
+        """
+        if is_pending != self.stored.truncation_pending and not self._storage.closed:
+            try:
+                self.write(self.stored._replace(truncation_pending=is_pending), needs_sync=False)
+            except OSError as error:
+                logger.warning("log_state_not_written path=%s error=%s", self.path, error)
+
+    def log_was_emptied(self) -> None:
+        """Forgets what was known about the old records. Gaps stay allowed, because the next records may have some."""
+        stored = self.stored
+        if stored.cleaned_by > 0:  # or a power cut could bring back old segments, and nothing would explain their gaps
+            self._storage.file_system.sync_folder(self._storage.directory)
+        self.store(
+            stored._replace(
+                generation=stored.generation + 1,
+                cleaned_by=min(stored.cleaned_by, 0),
+                cleaned_by_epoch=0,
+                removed_below=0,
+                copied_clean_below=0,
+                doubt=Doubt.NONE,
+            )
+        )

@@ -1,0 +1,133 @@
+"""Keeps the summaries of an open log's segments up to date (rule 40). `segments/segment_summary.py` has their format.
+
+When a segment and its summary disagree, a start must know which of them is the old one. So the log counts in its
+*generation* how often batches were replaced, and every summary repeats that number. A summary of the current generation
+is right, and a segment that contradicts it is wrong. An older summary proves nothing against its segment.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+
+from ...cluster.process.file_system import remove_if_present, write_all
+from ...proto.records.batch import HEADER_SIZE
+from .damage import LogDamage
+from .errors import CorruptFileError
+from .log_parts import LogParts
+from .log_storage import LogStorage
+from .segments.segment import Segment
+from .segments.segment_summary import SegmentSummary, read_summary
+
+logger = logging.getLogger(__name__)
+
+
+class Summaries:
+    """The summaries of one log. A failure to write one is only logged: the next start then reads the segment."""
+
+    def __init__(self, storage: LogStorage, parts: LogParts, damage: LogDamage) -> None:
+        self._storage = storage
+        self._segments = parts.segments
+        self._epoch_cache = parts.epoch_cache
+        self._aborted = parts.aborted
+        self._state = parts.state
+        self._damage = damage
+
+    def write(self, segment: Segment) -> None:
+        """Writes the summary of a segment that no longer grows, unless it is there. A damaged segment gets none."""
+        damage, end_offset = self._damage, self._damage.end_of(segment)
+        first, end = damage.aborts_unknown or (0, 0)
+        lacks_aborts = first < end_offset and segment.base_offset < end
+        lacks_producers = damage.producers_unknown_from is not None and damage.producers_unknown_from < end_offset
+        if not segment.size or segment.damage or lacks_aborts or lacks_producers:
+            return
+        try:
+            summary = SegmentSummary(
+                self._state.topic_id,
+                self._storage.topic_partition.partition,
+                *self._state.stored.version,
+                segment.base_offset,
+                end_offset,
+                segment.size,
+                *_outer_headers(segment),
+                *segment.largest,
+                *segment.offset_index.fingerprint(),
+                *segment.time_index.fingerprint(),
+                self._aborted.checksum(segment.base_offset),
+                self._epoch_cache.between(segment.base_offset, end_offset),
+            )
+        except (OSError, CorruptFileError) as error:
+            logger.info("segment_summary_not_written path=%s error=%s", segment.path, error)
+        else:
+            self._write(segment, summary)
+
+    def write_missing(self) -> None:
+        """Gives each rolled segment a summary, and brings all summaries to the current generation."""
+        for segment in self._segments:
+            if segment.summary is None and segment is not self._segments.active:
+                self.write(segment)
+        self._renew()
+
+    def next_generation(self, changing: Iterable[Segment] = ()) -> None:
+        """Call this when batches are replaced in a way that could make a segment contradict its earlier summary. The
+        segments in `changing` lose theirs. Blocks.
+
+        :raises OSError: the disk failed.
+        """
+        for segment in changing:
+            segment.remove_summary()
+        stored = self._state.stored
+        self._state.store_if_space(stored._replace(generation=stored.generation + 1))
+        self._renew()
+
+    def _renew(self) -> None:
+        generation, cleaned_by = self._state.stored.version
+        for segment in self._segments:
+            if segment.summary is not None and segment.summary.generation != generation:
+                self._write(segment, segment.summary._replace(generation=generation, cleaned_by=cleaned_by))
+
+    def _write(self, segment: Segment, summary: SegmentSummary) -> None:
+        if summary == segment.summary:
+            return
+        file_system, data = self._storage.file_system, summary.encode()
+        try:
+            descriptor = file_system.open(segment.summary_path, create=True)
+            segment.summary = summary  # even if a later step fails: a truncation must remove the file
+            segment.first_batch = summary.first_batch
+            try:
+                write_all(file_system, descriptor, data, 0)
+                file_system.truncate(descriptor, len(data))
+            finally:
+                file_system.close(descriptor)
+        except OSError as error:
+            logger.info("segment_summary_not_written path=%s error=%s", segment.path, error)
+
+    def verify(self, segment: Segment) -> None:
+        """Reads a summary again, and replaces it if it is damaged or old. :raises OSError: the disk failed."""
+        if segment.summary is not None:
+            try:
+                if read_summary(self._storage.file_system, segment.summary_path) != segment.summary:
+                    raise CorruptFileError(f"{segment.summary_path} is an older one")
+            except CorruptFileError as error:
+                self._storage.note_rebuilt(error, "memory")
+                remove_if_present(self._storage.file_system, segment.summary_path)
+                segment.summary = None
+        if segment is not self._segments.active:
+            self.write(segment)
+
+
+def _outer_headers(segment: Segment) -> tuple[bytes, bytes]:
+    """Returns the headers of the first and the last batch. Those that are known are not read again, because the file
+    may have been replaced since.
+
+    :raises OSError, CorruptFileError: the file or its index cannot be read.
+    """
+    old = segment.summary
+    if old is not None and old.size == segment.size:
+        return old.first_batch, old.last_batch
+    was_loaded, indexed = segment.offset_index.is_loaded, segment.offset_index.last()
+    if not was_loaded:
+        segment.unload_indexes()
+    position = max((at for at, _ in segment.headers(0 if indexed is None else indexed[1])), default=segment.size)
+    first, last = (segment.pread_if_possible(at, HEADER_SIZE).ljust(HEADER_SIZE, b"\0") for at in (0, position))
+    return segment.first_batch or first, last

@@ -1,0 +1,91 @@
+"""Rule 40: the state file of a log survives torn writes and a full disk, and is rebuilt if it is lost or old."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from harness.fake_file_system import FakeFileSystem
+from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
+from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
+from klamm.broker.log.state_file import STATE_FILE, FoundState, read_state
+from klamm.proto.identifiers import Offset
+
+STATE = f"{DIRECTORY}/{STATE_FILE}"
+SLOT_BYTES = 512
+
+
+def test_creating_a_log_does_not_wait_for_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = FakeFileSystem()
+    monkeypatch.setattr(disk, "sync_folder", None)
+    log = new_log(disk)
+    assert (disk.syncs, read_state(disk, DIRECTORY)) == (0, FoundState(log.state.stored, is_intact=True))
+
+
+def test_rule_40_a_write_that_is_torn_at_any_byte_leaves_the_old_state_or_the_new_one() -> None:
+    disk = FakeFileSystem()
+    old = new_log(disk).state.stored
+    new = old._replace(cleaned_by=7, removed_below=5)
+    for size in range(2 * SLOT_BYTES):
+        disk.overwrite(STATE, new.encode()[:size] + old.encode()[size:])
+        assert read_state(disk, DIRECTORY).stored in (old, new)
+
+
+@pytest.mark.parametrize("slot", [0, 1])
+@pytest.mark.parametrize("is_unreadable", [False, True])
+def test_rule_40_one_damaged_slot_loses_nothing_and_is_rewritten(slot: int, is_unreadable: bool) -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk)
+    log.state.allow_gaps(9, 2)
+    log.state.set_removal_marks(4, 6)
+    disk.crash()
+    if is_unreadable:
+        disk.fail_sector(STATE, slot * SLOT_BYTES, (slot + 1) * SLOT_BYTES)
+    else:
+        disk.flip_bit(STATE, 8 * (slot * SLOT_BYTES + 60))
+    assert reopened(disk).state.stored == log.state.stored
+    assert read_state(disk, DIRECTORY) == FoundState(log.state.stored, is_intact=True)
+
+
+@pytest.mark.parametrize("overwrites_in_place", [True, False])
+def test_rule_36_retention_frees_a_full_disk(overwrites_in_place: bool) -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk, replace(SMALL, retention_ms=1))
+    for _ in range(20):
+        append(log, b"v" * 20)
+    disk.capacity, disk.overwrites_in_place = 0, overwrites_in_place
+    assert log.delete_old_segments(NOW_MS, Offset(12)) == 3
+    assert read_state(disk, DIRECTORY).stored.log_start_offset == (12 if overwrites_in_place else 0)
+
+
+def test_a_change_whose_sync_has_failed_is_written_again() -> None:
+    disk = FakeFileSystem()
+    state = new_log(disk).state
+    disk.fail_next("sync", path_end=STATE_FILE)
+    with pytest.raises(OSError, match="Input/output"):
+        state.allow_gaps(9)
+    assert not state.has_gaps
+    state.allow_gaps(9)
+    assert disk.files[STATE].durable == state.stored.encode()
+
+
+@pytest.mark.parametrize("clean", [True, False])
+@pytest.mark.parametrize("compactions_before", [0, 1])
+def test_rule_41_an_old_state_file_is_noticed_and_costs_nothing(clean: bool, compactions_before: int) -> None:
+    first, copies = CleanedDisk(), []
+    for _ in range(2):
+        copies.append(first.disk.contents()[STATE])
+        for index in range(60):
+            append_keyed(first.log, (b"key-%d" % (index % 5), b"%d" % index))
+        assert first.clean()
+    expected, cleaned_by = content(first.log), first.log.state.cleaned_by
+    if clean:
+        assert run_in_line(first.manager.shutdown())
+    first.disk.crash()
+    first.disk.overwrite(STATE, copies[compactions_before])
+    second = CleanedDisk(first.disk)
+    log = second.log
+    assert (content(log), bool(log.damage), log.state.is_in_doubt) == (expected, False, False)
+    assert log.state.cleaned_by >= cleaned_by and log.state.removed_below > 0
+    assert any(STATE_FILE in message for _, message in second.manager.rebuilt.take())
+    assert not list(second.restarted().manager.rebuilt.take())
