@@ -7,20 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from bisect import bisect_right
 from collections.abc import Sequence
-from itertools import islice
 from typing import Final
 
 from ...proto.errors import KafkaStorageError
-from ...proto.identifiers import Offset
 from .errors import lacks_descriptors
-from .log_config import LogConfig
 from .log_reader import LogReader
 from .log_storage import LogStorage
 from .producers.aborted_transactions import AbortedTransactions
 from .producers.producer_snapshots import ProducerSnapshots
-from .retention import SegmentAge, deletable_segments
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .segments.segment_swap import SegmentSwap
@@ -50,39 +45,6 @@ class OldSegments:
         self.deleted_files: list[str] = []  # since the last `take_deleted_files`
         self._swap: SegmentSwap | None = None
         self._names_unsynced = False
-
-    def count_deletable(
-        self,
-        config: LogConfig,
-        now_ms: int | None,
-        log_start_offset: Offset,
-        log_end_offset: Offset,
-        high_watermark: Offset,
-    ) -> int:
-        """Returns how many segments, from the front, retention deletes; that may be all of them."""
-        ends = self._segments.ends(log_end_offset)
-        ages = [
-            SegmentAge(end, segment.size, segment.largest[0], segment.modified_ms)
-            for segment, end in zip(self._segments, ends, strict=True)
-        ]
-        return deletable_segments(
-            ages,
-            now_ms=now_ms,
-            log_start_offset=log_start_offset,
-            high_watermark=high_watermark,
-            retention_ms=config.retention_ms,
-            retention_bytes=config.retention_bytes,
-        )
-
-    def count_below(self, offset: Offset, log_end_offset: Offset) -> int:
-        """Returns how many segments hold nothing from `offset` on; that may be all of them."""
-        count = bisect_right(self._segments.ends(log_end_offset), offset)
-        return count - (count == len(self._segments) and not self._segments.active.size)
-
-    def are_too_much(self, count: int, config: LogConfig) -> bool:
-        """True if retention.bytes deletes the first `count` segments, however old they are."""
-        rest = sum(segment.size for segment in islice(self._segments, count, None))
-        return config.retention_bytes is not None and rest >= config.retention_bytes
 
     def drop(self, count: int) -> None:
         """Removes the first `count` segments from the log. :raises OSError: the disk failed; some may be left."""

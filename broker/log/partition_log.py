@@ -1,20 +1,21 @@
 """One partition's log: append, read, truncate. All calls come from one thread. Reads and writes go to the page cache
 and do not wait for the disk.
 
-A log is a sequence of segments. It has no gaps unless it was compacted (`log_state.py`). It knows nothing about
-leaders, followers or the high watermark: `replication/` decides who may append what. It holds the state that must stay
-in step with the batches: the epoch cache (rule 14), the producers' last sequence numbers (rule 17), and the open and
-aborted transactions. Only `flush` and `replace_segments` wait for the disk, in a thread (see `flusher.py` and
-`old_segments.py`).
+A log is a sequence of segments. It knows nothing about leaders, followers or the high watermark: `replication/` decides
+who may append what. This class moves the log's two ends, and keeps in step with them what depends on the batches: the
+epoch cache (rule 14), the producers' last sequence numbers (rule 17), and the open and aborted transactions.
 
     log_start_offset <= recovery_point <= log_end_offset, except that a truncation or a new log start may pass the
     recovery point
+
+The rest has modules of its own. A log has a `state` (`log_state.py`), a `flusher`, its `compaction` progress and its
+known `damage`. `log_retention.py`, `compaction/`, `log_repair.py` and `scrub.py` work on a log from outside.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, NoReturn
 
@@ -96,13 +97,13 @@ class PartitionLog:
             storage, segments, parts.epoch_cache, state, lambda: (self.log_start_offset, self.log_end_offset)
         )
         self.lost_files = LostFiles(storage, segments, self.damage, lambda: self.log_start_offset, state)
-        self._flusher = Flusher(
+        self.flusher = Flusher(
             storage, segments, parts.aborted, state, parts.recovery_point, lambda: self.log_end_offset
         )
         if parts.epochs_unsynced:
-            self._flusher.epochs_written(synced=False)
+            self.flusher.epochs_written(synced=False)
         self._reader = LogReader(storage, segments, parts.epoch_cache, state, self.damage)
-        self._epochs = LeaderEpochs(parts.epoch_cache, storage, self._flusher, is_owed=parts.epochs_owed)
+        self._epochs = LeaderEpochs(parts.epoch_cache, storage, self.flusher, is_owed=parts.epochs_owed)
         self._snapshots = parts.snapshots
         self._summaries = Summaries(storage, parts, self.damage)
         self._old_segments = OldSegments(storage, segments, self._reader, parts.snapshots, parts.aborted)
@@ -161,7 +162,7 @@ class PartitionLog:
     @property
     def recovery_point(self) -> Offset:
         """Everything below it is known to be on disk. Recovery after an unclean stop begins here."""
-        return min(self._flusher.recovery_point, self.log_end_offset)
+        return min(self.flusher.recovery_point, self.log_end_offset)
 
     @property
     def clean_below(self) -> int:
@@ -387,7 +388,7 @@ class PartitionLog:
             self.storage.fail(f"an index was damaged after it had been checked: {error}")  # recovery rebuilds it
         try:
             if segment.is_open:  # otherwise nothing was written, and there may be no descriptor to open it
-                self._flusher.truncated_to(self.log_end_offset)
+                self.flusher.truncated_to(self.log_end_offset)
                 segment.cut_back()
         except OSError as second:
             self.storage.fail(f"a failed append could not be truncated: {second}")
@@ -407,7 +408,7 @@ class PartitionLog:
         segment stays active.
         """
         self.lost_files.restore_folder()
-        if len(self.segments) == 1 and self._flusher.recovery_point <= self.segments.base_offset and not to_delete:
+        if len(self.segments) == 1 and self.flusher.recovery_point <= self.segments.base_offset and not to_delete:
             # After a power cut, recovery notices a missing segment by the gap it leaves. The first one leaves none.
             storage = self.storage
             storage.pool.with_descriptor_retry(lambda: storage.file_system.sync_folder(storage.directory))
@@ -525,7 +526,7 @@ class PartitionLog:
         except OSError as error:
             raise self.storage.error("look-up by timestamp failed", error) from error
 
-    # -- truncate and delete
+    # -- truncate, and move the log start
 
     def truncate_to(self, offset: Offset) -> None:
         """Removes everything from `offset` on, including the whole batch that holds it. The epoch cache is truncated in
@@ -554,8 +555,8 @@ class PartitionLog:
         if self.state.has_gaps and self.damage.at(base_offset - 1) is None:
             # Use the end of the last remaining batch, as a restart would; but never go below the log start for that.
             end_offset = Offset(max(segment.end_before(position, base_offset), min(self.log_start_offset, offset)))
-        synced_to, log_start_offset = self._flusher.recovery_point, self.log_start_offset
-        take_back = self._flusher.truncated_to(end_offset)
+        synced_to, log_start_offset = self.flusher.recovery_point, self.log_start_offset
+        take_back = self.flusher.truncated_to(end_offset)
         if end_offset < max(synced_to, log_start_offset):
             # This must happen before the files change. A power cut may leave half of the change, and recovery does not
             # examine anything below the recovery point.
@@ -618,10 +619,10 @@ class PartitionLog:
         self._reader.forget_positions()
         # An empty segment that begins later counts too: if it reappeared, records below it would never be copied.
         holds_data = self.segments.size_bytes > 0 or self.segments.base_offset > offset
-        self._owes_removal = self._owes_removal or holds_data or self._flusher.truncation_pending
+        self._owes_removal = self._owes_removal or holds_data or self.flusher.truncation_pending
         if offset > self.segments.base_offset:  # otherwise a start would take what is below for a missing segment
             self.state.store_log_start(offset)
-        self._flusher.truncated_to(offset)
+        self.flusher.truncated_to(offset)
         self.truncations += 1
         self.log_start_offset = self.log_end_offset = offset
         try:
@@ -670,87 +671,6 @@ class PartitionLog:
             self._owes_log_start = False
         return moves
 
-    def pass_old_segments(self, now_ms: int | None, high_watermark: Offset) -> bool:
-        """Moves the log start past the segments that retention deletes next. Returns True if there are any. Without
-        `now_ms`, none is too old.
-
-        Write a checkpoint before you call `delete_old_segments`. A power cut may bring some of the deleted segments
-        back and not the ones after them. Recovery would then take the rest of the log for what cannot belong there,
-        unless it knows that the gap is below the log start.
-        """
-        if not self.config.is_known:
-            return False
-        count = self._count_deletable(now_ms, high_watermark)
-        if count:
-            self._pass_segments(count, now_ms)
-        return count > 0
-
-    def _count_deletable(self, now_ms: int | None, high_watermark: Offset) -> int:
-        if not self.applies_retention:
-            return self._old_segments.count_below(min(self.log_start_offset, high_watermark), self.log_end_offset)
-        # The age of damaged records is unknown, and other replicas would follow this log start.
-        high_watermark = Offset(min(high_watermark, self.damage.repairable_from()))
-        return self._old_segments.count_deletable(
-            self.config, now_ms, self.log_start_offset, self.log_end_offset, high_watermark
-        )
-
-    def _pass_segments(self, count: int, now_ms: int | None) -> None:
-        end = self.segments.ends(self.log_end_offset)[count - 1]
-        if end > self.log_start_offset:
-            is_for_size = self._old_segments.are_too_much(count, self.config)
-            self.state.due_ms = 0 if is_for_size or now_ms is None else max(self.state.due_ms, now_ms)
-            self.advance_log_start_to(end)
-            if self.on_retention is not None:
-                self.on_retention()
-        self.state.write_log_start(self.log_start_offset)
-
-    def delete_old_segments(self, now_ms: int, high_watermark: Offset) -> int:
-        """Applies retention and returns the number of deleted segments. Their files are only renamed, see
-        `take_deleted_files`. Nothing is deleted before the topic's settings are known.
-
-        :raises KafkaStorageError: the disk failed.
-        """
-        if not self.config.is_known:
-            return 0
-        try:
-            count = self._count_deletable(now_ms, high_watermark)
-            if not count:
-                return 0
-            self.storage.check_descriptors(self.segments.active.path)
-            if count == len(self.segments):
-                self.begin_segment(self.log_end_offset, now_ms, to_delete=True)
-            self._pass_segments(count, now_ms)
-            self.state.store_log_start(self.log_start_offset)
-            self._old_segments.drop(count)
-        except (OSError, CorruptFileError) as error:
-            raise self.storage.error("deleting old segments failed", error) from error
-        logger.info(
-            "log_segments_deleted partition=%s count=%d log_start_offset=%d",
-            self.topic_partition,
-            count,
-            self.log_start_offset,
-        )
-        return count
-
-    async def replace_segments(self, old: Sequence[Segment], new: Segment, truncations: int) -> bool:
-        """Replaces the segments `old` by `new`, which compaction made from them when `truncations` had this value.
-
-        Returns False if the log has changed so that `new` no longer fits, or is no longer compacted. The caller then
-        removes the files of `new`.
-
-        :raises KafkaStorageError, OSError: the disk failed; see `OldSegments.replace`.
-        """
-        if self.closed or self.failure is not None or truncations != self.truncations or not self.config.compacted:
-            return False
-        if self.damage:
-            return False
-        new.adopt(self.storage.pool)
-        is_replaced = await self._old_segments.replace(old, new)
-        if is_replaced and not self.closed:
-            self._summaries.next_generation()
-            self._summaries.write_missing()
-        return is_replaced
-
     def take_deleted_files(self) -> list[str]:
         """Returns the files that were renamed since the last call. Remove them after file.delete.delay.ms."""
         return self._old_segments.take_deleted_files() + self._snapshots.take_deleted_files()
@@ -771,16 +691,6 @@ class PartitionLog:
         self._summaries.write_missing()
         storage.note_rebuilt(f"{storage.directory}/{PARTITION_METADATA} is damaged", "the cluster's metadata")
 
-    # -- move
-
-    async def pause_flushes(self) -> None:
-        """Returns when no flush runs. None begins until `resume_flushes` is called."""
-        await self._flusher.pause()
-
-    def resume_flushes(self) -> None:
-        """Ends the pause, if there is one."""
-        self._flusher.resume()
-
     def relocate(self, directory: str) -> None:
         """Goes on with a synced copy of its folder. No flush, compaction or repair may be running."""
         self.storage.directory = directory
@@ -798,7 +708,7 @@ class PartitionLog:
     @property
     def flush_due(self) -> bool:
         """True if flush.messages records, or a rolled segment, are waiting for a flush."""
-        return self.log_end_offset >= self._flush_at or self.segments.active.base_offset > self._flusher.recovery_point
+        return self.log_end_offset >= self._flush_at or self.segments.active.base_offset > self.flusher.recovery_point
 
     @property
     def owes_flush(self) -> bool:
@@ -807,11 +717,11 @@ class PartitionLog:
 
     def owes_flush_of(self, offset: int) -> bool:
         """Like `owes_flush`, for the record at `offset`."""
-        return self.log_end_offset >= self._flush_at and self._flusher.recovery_point <= offset < self.log_end_offset
+        return self.log_end_offset >= self._flush_at and self.flusher.recovery_point <= offset < self.log_end_offset
 
     def _next_flush_offset(self) -> int:
         limit = self.config.flush_messages
-        return 2**63 if limit is None else self._flusher.recovery_point + limit
+        return 2**63 if limit is None else self.flusher.recovery_point + limit
 
     def _want_flush(self) -> None:
         if self.on_flush_wanted is not None:
@@ -823,33 +733,15 @@ class PartitionLog:
         :raises KafkaStorageError: the disk failed, and so has the log: nobody knows how much of it is on disk.
         :raises DescriptorsExhaustedError: nothing has changed; try again.
         """
-        await self._flusher.flush(self.log_end_offset)
+        await self.flusher.flush(self.log_end_offset)
         self._flush_at = self._next_flush_offset()
-
-    @property
-    def epochs_due(self) -> bool:
-        """True if the epoch checkpoint should be synced soon.
-
-        That of a new log can wait for the next flush: until records are deleted, recovery can read the epoch from the
-        batches.
-        """
-        if not self._flusher.epochs_unsynced or self.closed:
-            return False
-        return len(self.epoch_cache.entries) > 1 or self.log_start_offset > 0
-
-    def sync_epochs(self) -> None:
-        """Returns once the epoch checkpoint is on disk; may be called in a thread.
-
-        :raises KafkaStorageError: the disk failed.
-        """
-        self._flusher.sync_epochs()
 
     async def flush_if_due(self) -> None:
         """Flushes the whole log after flush.messages records; otherwise only the segments that were rolled."""
         if self.log_end_offset >= self._flush_at:
             await self.flush()
-        elif self.segments.active.base_offset > self._flusher.recovery_point:
-            await self._flusher.flush(Offset(self.segments.active.base_offset))
+        elif self.segments.active.base_offset > self.flusher.recovery_point:
+            await self.flusher.flush(Offset(self.segments.active.base_offset))
 
     def update_config(self, config: LogConfig) -> None:
         """Applies a new configuration, beginning with the next append and the next retention run."""
@@ -865,7 +757,7 @@ class PartitionLog:
             if self.failure is None:
                 self._snapshots.write_last(self.producer_states, self.log_end_offset)
                 self._old_segments.sync_names()
-                self._flusher.flush_now(self.log_end_offset)
+                self.flusher.flush_now(self.log_end_offset)
                 for segment in self.segments:
                     self._summaries.write(segment)
         except OSError as error:

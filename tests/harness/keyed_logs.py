@@ -136,7 +136,7 @@ class CleanedDisk:
         )
 
     def flush(self) -> None:
-        self.log._flusher.flush_now(self.log.log_end_offset)
+        self.log.flusher.flush_now(self.log.log_end_offset)
 
     def clean(self) -> bool:
         """Flushes the log, and cleans it if it is due."""

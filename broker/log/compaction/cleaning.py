@@ -2,7 +2,7 @@
 
 It touches nothing that the event loop changes. It opens the files of inactive segments itself, reads them as they were
 when the compaction began, and writes new files under names that the log ignores. The event loop then checks whether the
-result still fits (`PartitionLog.replace_segments`).
+result still fits (`log_cleaner.py`).
 
 It works in slices of a few milliseconds with pauses in between. So the event loop never waits long for the interpreter,
 and the disk has time for others.

@@ -332,12 +332,34 @@ class LogCleaner:
             check_identities(log, group)  # a damaged log refuses the new segment
             if cleaned.removed_below and not await _note_removal(log, new, cleaned.removed_below, truncations):
                 return None
-            if not await to_the_end(log.replace_segments(group, new, truncations)):
+            if not await to_the_end(_swap_in(log, group, new, truncations)):
                 await asyncio.to_thread(_remove_unwanted, new)
                 return None
             for path in log.take_deleted_files():
                 self._remove_later(path, log.config.file_delete_delay_ms)
         return cleaned
+
+
+async def _swap_in(log: PartitionLog, old: list[Segment], new: Segment, truncations: int) -> bool:
+    """Replaces the segments `old` by `new`, which was made from them when `log.truncations` had this value. Returns
+    False if the log has changed so that `new` no longer fits, or is no longer compacted.
+
+    :raises KafkaStorageError, OSError: the disk failed; see `OldSegments.replace`.
+    """
+    if (
+        log.closed
+        or log.failure is not None
+        or truncations != log.truncations
+        or not log.config.compacted
+        or log.damage
+    ):
+        return False
+    new.adopt(log.storage.pool)
+    is_replaced = await log.internals.old_segments.replace(old, new)
+    if is_replaced and not log.closed:
+        log.internals.summaries.next_generation()
+        log.internals.summaries.write_missing()
+    return is_replaced
 
 
 async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, truncations: int) -> bool:

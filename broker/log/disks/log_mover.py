@@ -174,11 +174,11 @@ class LogMover:
                 move.log.lost_files.notice()
                 continue
             try:
-                await move.log.pause_flushes()  # their threads use the old paths
+                await move.log.flusher.pause()  # their threads use the old paths
                 if self._may_go_on(move) and self._finish(move, copy, rest_bytes_max):
                     return
             finally:
-                move.log.resume_flushes()
+                move.log.flusher.resume()
             rest_bytes_max = min(2 * rest_bytes_max, _REST_BYTES_MAX)
 
     async def _copy_round(self, move: _Move, copy: LogCopy, parts: list[Part]) -> None:

@@ -18,6 +18,7 @@ from ....cluster.invariant import InvariantError
 from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset, TopicIdPartition
+from .. import log_retention
 from ..disk_gauge import DiskGauge
 from ..errors import CorruptFileError, DescriptorsExhaustedError
 from ..log_state import LogState
@@ -240,7 +241,7 @@ class LogHousekeeping:
         states = [self._logs[key].state for key, _ in passed if key in self._logs]
         for first in range(0, len(states), _SYNCS_AT_ONCE):
             await asyncio.to_thread(_sync_states, states[first : first + _SYNCS_AT_ONCE])
-        if passed and not await self._write_checkpoints():  # see `PartitionLog.pass_old_segments`
+        if passed and not await self._write_checkpoints():  # see `log_retention.py`
             return 0
         for key, log_start_offset in passed:
             count += self._delete_old_segments(key, log_start_offset)
@@ -258,7 +259,9 @@ class LogHousekeeping:
         if log.failure is not None:
             return False
         try:
-            has_old = log.pass_old_segments(confirmed_wall_ms(self._clock), self._logs.high_watermark(key))
+            has_old = log_retention.pass_old_segments(
+                log, confirmed_wall_ms(self._clock), self._logs.high_watermark(key)
+            )
         except (OSError, KafkaStorageError, CorruptFileError) as error:
             logger.error("retention_failed partition=%s error=%s", log.topic_partition, error)
             has_old = False
@@ -272,7 +275,7 @@ class LogHousekeeping:
             return 0
         try:
             end = min(log_start_offset, self._logs.high_watermark(key))
-            count = log.delete_old_segments(self._clock.wall_ms(), end)
+            count = log_retention.delete_old_segments(log, self._clock.wall_ms(), end)
         except KafkaStorageError as error:
             logger.error("retention_failed partition=%s error=%s", log.topic_partition, error)
         self._remove_deleted_later(log)
@@ -283,7 +286,7 @@ class LogHousekeeping:
             self.remove_later(path, log.config.file_delete_delay_ms)
 
     async def _checkpoint(self) -> None:
-        logs = [log for log in self._logs.values() if log.epochs_due]
+        logs = [log for log in self._logs.values() if are_epochs_due(log)]
         for first in range(0, len(logs), _SYNCS_AT_ONCE):
             await asyncio.to_thread(self._sync_epochs, logs[first : first + _SYNCS_AT_ONCE])
         await self._write_checkpoints()
@@ -295,7 +298,7 @@ class LogHousekeeping:
     def _sync_epochs(self, logs: list[PartitionLog]) -> None:
         for log in logs:
             try:
-                log.sync_epochs()
+                log.flusher.sync_epochs()
             except KafkaStorageError as error:  # the next round and the next flush try again
                 logger.error("epoch_checkpoint_sync_failed partition=%s error=%s", log.topic_partition, error)
 
@@ -341,6 +344,14 @@ class LogHousekeeping:
                     remove_if_present(self._file_system, path)
             except OSError as error:  # the next start removes files with such names
                 logger.warning("removal_failed path=%s error=%s", path, error)
+
+
+def are_epochs_due(log: PartitionLog) -> bool:
+    """True if the epoch checkpoint should be synced soon. That of a new log can wait for the next flush: until records
+    are deleted, recovery can read the epoch from the batches.
+    """
+    is_new = len(log.epoch_cache.entries) <= 1 and log.log_start_offset == 0
+    return log.flusher.epochs_unsynced and not log.closed and not is_new
 
 
 def _sync_states(states: list[LogState]) -> None:

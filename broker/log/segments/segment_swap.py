@@ -13,7 +13,7 @@
 A compacted segment always keeps its last batch, if necessary without records. So its own content shows which segments
 it replaces: those that begin within it. It holds no records of aborted transactions, and needs no index of them. Reads
 use the old segments before `switch` and the new one after it; both happen on the event loop, between two reads. Only
-the syncs in between run in a thread (see `PartitionLog`).
+the syncs in between run in a thread (see `OldSegments`).
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from klamm.broker.log import partition_log
+from klamm.broker.log import log_retention, partition_log
 from klamm.broker.log.compaction import batch_filter
 from klamm.broker.log.compaction.log_cleaner import LogCleaner
 from klamm.broker.log.flusher import Flusher
@@ -161,9 +161,9 @@ MUTANTS: Final = (
         (3, 5, 0),
         (
             rewrite(
-                PartitionLog,
+                log_retention,
                 "_count_deletable",
-                ("self.log_end_offset, high_watermark\n", "self.log_end_offset, self.log_end_offset\n"),
+                ("min(high_watermark, log.damage", "min(log.log_end_offset, log.damage"),
             ),
         ),
         prefer=("topics",),
@@ -181,7 +181,7 @@ MUTANTS: Final = (
         "A clean stop writes its marker without flushing the logs.",
         "Rule 19: after a power failure, the marker confirms data that does not exist.",
         (19, 3, 18),
-        (rewrite(PartitionLog, "close", ("self._flusher.flush_now(self.log_end_offset)", "pass")),),
+        (rewrite(PartitionLog, "close", ("self.flusher.flush_now(self.log_end_offset)", "pass")),),
         prefer=("power", "operator"),
     ),
     Mutant(

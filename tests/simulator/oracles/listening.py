@@ -15,6 +15,7 @@ from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.group_request import HeartbeatRequest, OffsetCommitRequest, SyncRequest
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.shard import GroupShard
+from klamm.broker.log import log_retention
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.partition_log import PartitionLog
@@ -122,7 +123,7 @@ class _Logs:
         hooks.around(PartitionLog, "truncate_fully_and_start_at", self._restart)
         hooks.after(PartitionLog, "advance_log_start_to", self._start_advanced)
         for name in ("pass_old_segments", "delete_old_segments"):
-            hooks.around(PartitionLog, name, self._retain)
+            hooks.around(log_retention, name, self._retain)
         hooks.after(LeaderReplica, "advance_log_start_to", self._delete_records)
         hooks.after(PartitionLog, "update_config", self._configured)
         hooks.after(LogDirs, "__init__", self._loaded)

@@ -7,6 +7,7 @@ from unittest.mock import MagicMock
 
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, new_log
+from klamm.broker.log import log_retention
 from klamm.proto.identifiers import TopicIdPartition
 from simulator.machine.process import Process
 from simulator.oracles.hooks import Hooks
@@ -24,7 +25,9 @@ def test_they_hear_that_retention_has_passed_records_before_it_deletes_them() ->
     oracles.logs.of.return_value = SimpleNamespace(deleted_below=0)
     _Logs(oracles, hooks)
     try:
-        assert Process("broker-1", "host").run(lambda: log.pass_old_segments(30 * DAY_MS, log.log_end_offset))
+        assert Process("broker-1", "host").run(
+            lambda: log_retention.pass_old_segments(log, 30 * DAY_MS, log.log_end_offset)
+        )
     finally:
         hooks.close()
     assert log.log_start_offset > 0

@@ -20,6 +20,7 @@ from harness.fake_file_system import FakeFileSystem
 from harness.inline_conflicts import InlineConflicts
 from harness.keyed_logs import KEY, TOPIC_ID, run_in_line
 from harness.record_batches import record_batch
+from klamm.broker.log import log_retention
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
@@ -302,7 +303,9 @@ class History:
         if (partition := broker.running) is not None:
             log = partition.log
             log.config = replace(CONFIG, retention_bytes=(0, 300, 800)[other % 3]) if one % 2 else CONFIG
-            self._deleting(broker, lambda: log.delete_old_segments(self.clock.wall_ms(), partition.high_watermark))
+            self._deleting(
+                broker, lambda: log_retention.delete_old_segments(log, self.clock.wall_ms(), partition.high_watermark)
+            )
             log.config = CONFIG
 
     def _checkpoint(self, broker: Broker, *_: int) -> None:
@@ -311,7 +314,7 @@ class History:
 
     def _flush(self, broker: Broker, *_: int) -> None:
         if broker.running is not None:
-            broker.running.log._flusher.flush_now(broker.running.log.log_end_offset)
+            broker.running.log.flusher.flush_now(broker.running.log.log_end_offset)
 
     def _kill(self, broker: Broker, *_: int) -> None:
         if broker.running is not None:

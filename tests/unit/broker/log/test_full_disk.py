@@ -12,6 +12,7 @@ from harness.keyed_logs import KEY, TOPIC_ID, CleanedDisk, append_keyed, records
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
 from klamm.broker.log.checkpoints import read_epochs
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_retention import delete_old_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments import segment as segment_module
 from klamm.proto.errors import KafkaStorageError
@@ -80,7 +81,7 @@ def test_a_truncation_that_finds_no_space_for_the_recovery_point_changes_nothing
     with pytest.raises(KafkaStorageError):
         log.truncate_to(Offset(3))
     assert (log.failure, log.log_start_offset, log.log_end_offset, content(log, 5)) == (None, 5, 10, before)
-    assert (log.recovery_point, log._flusher.truncation_pending) == (10, False)
+    assert (log.recovery_point, log.flusher.truncation_pending) == (10, False)
     checkpoints: list[int] = []
     log.lower_checkpoints = lambda log: checkpoints.append(log.recovery_point)
     log.truncate_to(Offset(3))
@@ -175,7 +176,7 @@ def test_retention_frees_a_full_disk(disk: FakeFileSystem, config: LogConfig) ->
         append(log, b"%d" % number, epoch=number // 4, producer_id=1, base_sequence=number)
     count = log.segment_count
     disk.capacity = disk.used
-    assert log.delete_old_segments(NOW_MS + 8 * DAY_MS, Offset(20)) == count
+    assert delete_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(20)) == count
     assert (log.log_start_offset, log.log_end_offset, log.size_bytes) == (20, 20, 0)
     for path in log.take_deleted_files():
         disk.remove(path)
@@ -190,7 +191,7 @@ def test_the_front_of_a_log_goes_on_a_full_disk_too(disk: FakeFileSystem, log: P
     while log.segment_count < 4:
         append(log, b"x" * 20, epoch=3)
     disk.capacity = disk.used
-    assert log.delete_old_segments(NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1)) == 3
+    assert delete_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1)) == 3
     before = content(log), log.epoch_cache.entries
     disk.crash()
     disk.capacity = None
@@ -207,10 +208,10 @@ def test_segments_whose_new_names_find_no_space_are_deleted_when_it_is_tried_aga
     end = Offset(log.log_end_offset - 1)
     disk.fail_next("replace", errno.ENOSPC, path_end=".log", skip=1)
     with pytest.raises(KafkaStorageError):
-        log.delete_old_segments(NOW_MS + 8 * DAY_MS, end)
+        delete_old_segments(log, NOW_MS + 8 * DAY_MS, end)
     assert (log.segment_count, log.failure) == (3, None)
     asyncio.run(log.flush())
-    assert log.delete_old_segments(NOW_MS + 8 * DAY_MS, end) == 2
+    assert delete_old_segments(log, NOW_MS + 8 * DAY_MS, end) == 2
     assert {f"{path}.log.deleted" for path in old} <= set(log.take_deleted_files())
     assert not [path for path in disk.files if path.startswith(tuple(old)) and not path.endswith(".deleted")]
     log.close()

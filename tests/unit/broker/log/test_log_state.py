@@ -8,6 +8,7 @@ import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
+from klamm.broker.log.log_retention import delete_old_segments
 from klamm.broker.log.state_file import STATE_FILE, FoundState, read_state
 from klamm.proto.identifiers import Offset
 
@@ -54,7 +55,7 @@ def test_rule_36_retention_frees_a_full_disk(overwrites_in_place: bool) -> None:
     for _ in range(20):
         append(log, b"v" * 20)
     disk.capacity, disk.overwrites_in_place = 0, overwrites_in_place
-    assert log.delete_old_segments(NOW_MS, Offset(12)) == 3
+    assert delete_old_segments(log, NOW_MS, Offset(12)) == 3
     assert read_state(disk, DIRECTORY).stored.log_start_offset == (12 if overwrites_in_place else 0)
 
 

@@ -13,7 +13,9 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, run_in_line
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, offsets, reopened
 from harness.record_batches import record_batch
+from klamm.broker.log.folder.housekeeping import are_epochs_due
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_retention import delete_old_segments, pass_old_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError, RecordListTooLargeError
@@ -336,10 +338,10 @@ def test_an_epoch_is_synced_soon_after_and_at_once_over_a_truncated_tail() -> No
         append(log, b"a", b"b", epoch=1)
         append(log, b"c", epoch=2)
         assert disk.files[path].durable != disk.files[path].data
-        assert log.epochs_due
-        log.sync_epochs()
+        assert are_epochs_due(log)
+        log.flusher.sync_epochs()
         assert disk.files[path].durable == disk.files[path].data
-        assert not log.epochs_due
+        assert not are_epochs_due(log)
         log.truncate_to(Offset(2))
         append(log, b"d", epoch=3)
         assert disk.files[path].durable == disk.files[path].data
@@ -352,14 +354,14 @@ def test_a_new_log_start_waits_for_no_disk(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
-    assert log.pass_old_segments(NOW_MS + 8 * DAY_MS, Offset(30)) and disk.syncs == 0
+    assert pass_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(30)) and disk.syncs == 0
     log.state.sync()  # housekeeping does this in a thread
     syncs = disk.syncs
-    assert log.delete_old_segments(NOW_MS + 8 * DAY_MS, Offset(30)) > 0
+    assert delete_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(30)) > 0
     assert log.advance_log_start_to(Offset(35))
     assert log.epoch_cache.entries[0] == (8, 35)
     assert disk.syncs == syncs
-    assert log.epochs_due
+    assert are_epochs_due(log)
 
 
 @pytest.mark.parametrize("clean", [True, False])
@@ -440,8 +442,8 @@ def test_rule_14_the_epochs_are_right_after_a_power_cut_whatever_the_disk_has_of
     log = new_log(disk)
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
-    log._flusher.flush_now(log.log_end_offset)
-    log.delete_old_segments(NOW_MS + 8 * DAY_MS, Offset(30))
+    log.flusher.flush_now(log.log_end_offset)
+    delete_old_segments(log, NOW_MS + 8 * DAY_MS, Offset(30))
     start = random.randint(log.log_start_offset, 39)
     log.advance_log_start_to(Offset(start))
     before, entries = content(log), log.epoch_cache.entries

@@ -26,6 +26,7 @@ from harness.keyed_logs import (
 from klamm.broker.log.checkpoints import CLEANER_CHECKPOINT, read_offsets
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.log_config import LogConfig
+from klamm.broker.log.log_retention import delete_old_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER
 from klamm.cluster.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
@@ -45,7 +46,7 @@ def test_one_that_is_dirty_again_at_once_keeps_no_other_waiting(monkeypatch: pyt
     def write(log: PartitionLog) -> None:
         for number in range(12):
             append_keyed(log, (b"hot", b"%d" % number * 40))
-        log._flusher.flush_now(log.log_end_offset)
+        log.flusher.flush_now(log.log_end_offset)
 
     cleaner, cleaned = disk.manager.cleaner, []
     clean = cleaner._clean
@@ -356,7 +357,7 @@ def test_the_dirtiest_log_comes_first() -> None:
     assert disk.clean()
     fill(disk.log, Random(2), 30)
     fill(other, Random(3), 30)
-    other._flusher.flush_now(other.log_end_offset)
+    other.flusher.flush_now(other.log_end_offset)
     assert disk.clean()
     assert other.compaction.cleaned_to == other.segments.active.base_offset
     assert disk.log.compaction.cleaned_to < disk.log.segments.active.base_offset
@@ -371,7 +372,7 @@ def test_a_round_looks_at_each_log_once_and_again_only_at_what_it_cleans(monkeyp
     for number, log in enumerate(logs):
         if number % 3 == 0:
             fill(log, Random(number), 30)
-            log._flusher.flush_now(log.log_end_offset)
+            log.flusher.flush_now(log.log_end_offset)
     cleaner = disk.manager.cleaner
     cleaner._config = replace(cleaner._config, backoff_ms=1)
     looks: list[TopicIdPartition] = []
@@ -398,7 +399,7 @@ def test_deleted_records_do_not_come_back_and_their_segments_go() -> None:
     disk.log.advance_log_start_to(Offset(50))
     assert disk.clean()
     assert all(record.offset >= 50 for record in records(disk.log))
-    disk.log.delete_old_segments(disk.clock.wall_ms() + 10 * DAY_MS, disk.log.log_end_offset)
+    delete_old_segments(disk.log, disk.clock.wall_ms() + 10 * DAY_MS, disk.log.log_end_offset)
     first, second = list(disk.log.segments)[:2]
     assert first.base_offset <= 50 < second.base_offset
     assert disk.log.log_start_offset == 50  # and the age of records does not count
@@ -414,7 +415,7 @@ def test_compact_and_delete_does_both() -> None:
     count, end = disk.log.segment_count - 2, disk.log.segments.active.base_offset
     last = list(disk.log.segments)[count]
     now_ms = last.largest[0] + 1_000
-    assert disk.log.delete_old_segments(now_ms, disk.log.log_end_offset) == count
+    assert delete_old_segments(disk.log, now_ms, disk.log.log_end_offset) == count
     assert disk.log.log_start_offset == last.base_offset < end
     check_invariants(disk.log)
 
@@ -650,7 +651,7 @@ def apply(change: str, disk: CleanedDisk, bases: list[int]) -> None:
         disk.log.truncate_fully_and_start_at(Offset(1_000))
     elif change == "retain":
         disk.log.advance_log_start_to(Offset(bases[2]))
-        disk.log.delete_old_segments(0, disk.log.log_end_offset)
+        delete_old_segments(disk.log, 0, disk.log.log_end_offset)
     elif change == "delete":
         disk.manager.delete(KEY)
     else:

@@ -22,6 +22,7 @@ from harness.keyed_logs import (
 from klamm.broker.log.compaction.cleanable import Cleanable
 from klamm.broker.log.compaction.cleaning import Cleaning, Pace
 from klamm.broker.log.compaction.offset_map import OffsetMap
+from klamm.broker.log.log_retention import delete_old_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition
 from klamm.proto.records.batch import HEADER_SIZE, parse_header, signed_batch
@@ -97,7 +98,7 @@ def test_a_log_that_cannot_be_cleaned_does_not_keep_the_others_dirty(
     fill(disk.log, 80)
     fill(other, 60)
     disk.flush()
-    other._flusher.flush_now(other.log_end_offset)
+    other.flusher.flush_now(other.log_end_offset)
     path = next(iter(disk.log.segments)).path
     opened = disk.disk.open
 
@@ -133,7 +134,7 @@ def test_a_log_that_cannot_be_looked_at_does_not_keep_the_others_dirty(
     disk.manager.logs.high_watermark_of = lambda key: disk.manager.logs[key].log_end_offset
     for log in (disk.log, other):
         fill(log)
-        log._flusher.flush_now(log.log_end_offset)
+        log.flusher.flush_now(log.log_end_offset)
     cleaner = disk.manager.cleaner
     cleaner._config = replace(cleaner._config, backoff_ms=1)
     cleanable = cleaner.cleanable
@@ -190,7 +191,7 @@ def test_retention_that_takes_what_is_being_cleaned_is_no_failure(
 
     def meanwhile(cleaning: Cleaning, *arguments: Any) -> OffsetMap:
         offsets = map_offsets(cleaning, *arguments)
-        disk.log.delete_old_segments(disk.clock.wall_ms() + DAY_MS, disk.log.segments.active.base_offset)
+        delete_old_segments(disk.log, disk.clock.wall_ms() + DAY_MS, disk.log.segments.active.base_offset)
         return offsets
 
     monkeypatch.setattr(Cleaning, "map_offsets", meanwhile)

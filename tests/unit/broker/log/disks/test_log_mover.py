@@ -17,6 +17,7 @@ from harness.several_disks import KEY, NAME, filled, opened, places, registered,
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.log_retention import delete_old_segments
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.proto.errors import ErrorCode
@@ -68,7 +69,7 @@ def test_rule_46_a_log_moves_with_all_its_files_while_it_grows_and_loses_old_seg
                 filled(dirs, 1, epoch=step // 10)
             if step == 4:
                 log.advance_log_start_to(Offset(12))
-                assert log.delete_old_segments(0, Offset(12))
+                assert delete_old_segments(log, 0, Offset(12))
 
         assert dirs.move(NAME, "/b") is ErrorCode.NONE
         await attempt(dirs, use)

@@ -18,6 +18,7 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import append, content, offsets
+from klamm.broker.log import log_retention
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder import manager as manager_module
 from klamm.broker.log.folder.config import LogManagerConfig
@@ -207,6 +208,7 @@ def test_the_high_watermark_survives(place: Place) -> None:
 def test_a_second_process_is_kept_out(tmp_path: Path) -> None:
     manager = LogManager.open(tmp_path, node_id=BrokerId(1), clock=FakeClock())
     code = f"""
+from klamm.broker.log import log_retention
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.cluster.process.file_system import FileStatus
@@ -345,7 +347,7 @@ def test_rule_18_many_truncations_below_what_was_flushed_write_one_checkpoint(pl
     for log in logs:
         for number in range(10):
             append(log, b"%d" % number)
-        log._flusher.flush_now(log.log_end_offset)
+        log.flusher.flush_now(log.log_end_offset)
     manager.logs.high_watermark_of = lambda _: Offset(4)
     asyncio.run(manager.checkpointer.checkpoint())
     checkpoint = disk.files["/data/recovery-point-offset-checkpoint"]
@@ -367,7 +369,7 @@ def test_rule_18_a_recovery_point_collected_before_a_truncation_is_not_written_a
     manager = filled(place)
     log = manager.logs[KEY]
     asyncio.run(manager.checkpointer.checkpoint())  # nothing was flushed, so the recovery point stays
-    log._flusher.flush_now(log.log_end_offset)
+    log.flusher.flush_now(log.log_end_offset)
     collected, generation = manager.checkpointer.offsets(), manager.checkpointer.files.generation
     log.truncate_to(Offset(3))
     manager.checkpointer.files.write(collected, generation)  # the thread was late
@@ -379,7 +381,7 @@ def test_rule_18_a_recovery_point_that_the_disk_may_not_have_is_written_again(pl
     disk, _ = place
     manager = filled(place)
     log = manager.logs[KEY]
-    log._flusher.flush_now(log.log_end_offset)
+    log.flusher.flush_now(log.log_end_offset)
     asyncio.run(manager.checkpointer.checkpoint())
     disk.fail_next("sync_folder", path_end="/data")
     with pytest.raises(KafkaStorageError):
@@ -392,7 +394,7 @@ def test_rule_18_no_checkpoint_covers_a_log_that_starts_over(place: Place) -> No
     disk, _ = place
     manager = filled(place)
     log = manager.logs[KEY]
-    log._flusher.flush_now(log.log_end_offset)
+    log.flusher.flush_now(log.log_end_offset)
     asyncio.run(manager.checkpointer.checkpoint())
     checkpoint = disk.files["/data/recovery-point-offset-checkpoint"]
     assert b"t 0 20\n" in bytes(checkpoint.data)
@@ -409,7 +411,7 @@ def test_rule_18_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -
         manager = filled(place)
         log = manager.logs[KEY]
         assert log.segment_count > 3
-        log._flusher.flush_now(log.log_end_offset)
+        log.flusher.flush_now(log.log_end_offset)
         asyncio.run(manager.checkpointer.checkpoint())
         disk.changes_until_kill = changes
         try:
@@ -721,8 +723,8 @@ def test_a_bug_in_one_job_of_the_background_ends_neither_it_nor_the_others(
     async def main() -> None:
         disk, clock = place
         manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
-        log = manager.create("t", TOPIC_ID, 0, CONFIG)
-        monkeypatch.setattr(log, "pass_old_segments", lambda *_: 1 // 0)
+        manager.create("t", TOPIC_ID, 0, CONFIG)
+        monkeypatch.setattr(log_retention, "pass_old_segments", lambda *_: 1 // 0)
         manager.start(lambda _: Offset(0))
         await asyncio.sleep(0)
         clock.advance(2_000)
@@ -738,8 +740,10 @@ def test_a_broken_invariant_in_the_background_is_fatal(place: Place, monkeypatch
     async def main() -> None:
         _, clock = place
         manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
-        log = manager.create("t", TOPIC_ID, 0, CONFIG)
-        monkeypatch.setattr(log, "pass_old_segments", lambda *_: invariant(False, "there is a log that is none"))
+        manager.create("t", TOPIC_ID, 0, CONFIG)
+        monkeypatch.setattr(
+            log_retention, "pass_old_segments", lambda *_: invariant(False, "there is a log that is none")
+        )
         errors: list[Exception] = []
         manager.start(lambda _: Offset(0), on_fatal=errors.append)
         await asyncio.sleep(0)

@@ -180,7 +180,7 @@ def test_producers_are_known_wherever_the_log_is_cut(
     random, disk = Random(seed), FakeFileSystem()
     log = new_log(disk, config)
     append(log, b"first", producer_id=0, base_sequence=0)
-    log._flusher.flush_now(log.log_end_offset)
+    log.flusher.flush_now(log.log_end_offset)
     disk.sync_folder("/")
     for _ in range(60):
         for _ in range(random.randrange(8)):
@@ -192,7 +192,7 @@ def test_producers_are_known_wherever_the_log_is_cut(
         if what < 3:
             log.truncate_to(Offset(random.randint(max(log.log_end_offset - 12, 1), log.log_end_offset)))
         elif what == 3:
-            log._flusher.flush_now(log.log_end_offset)
+            log.flusher.flush_now(log.log_end_offset)
         elif what == 4:
             log.close()
             log = reopened(disk, config, clean=True, recovery_point=log.log_end_offset)

@@ -89,7 +89,7 @@ def test_rule_18_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int)
     disk.sync_folder("/data")
     disk.sync_folder(DIRECTORY)
     _fill(log, 10)
-    log._flusher.flush_now(log.log_end_offset)
+    log.flusher.flush_now(log.log_end_offset)
     flushed = log.recovery_point
     assert flushed == log.log_end_offset
     _, rest = content(log), range(10, 20)
@@ -110,7 +110,7 @@ def test_rule_18_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int)
 def test_rule_18_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_off() -> None:
     log = new_log(FakeFileSystem())
     _fill(log, 10)
-    log._flusher.flush_now(log.log_end_offset)
+    log.flusher.flush_now(log.log_end_offset)
     flushed, whole = log.log_end_offset, content(log)
     append(log, b"not flushed", epoch=9)
     checkpoints: list[tuple[int, bytes]] = []
@@ -126,7 +126,7 @@ def test_rule_18_a_power_cut_brings_nothing_back_of_a_log_that_started_over(seed
     disk = FakeFileSystem()
     log = new_log(disk)
     _fill(log, 10)
-    log._flusher.flush_now(log.log_end_offset)
+    log.flusher.flush_now(log.log_end_offset)
     disk.sync_folder("/data")
     log.truncate_fully_and_start_at(Offset(100))
     disk.power_cut(Random(seed))
@@ -143,7 +143,7 @@ def test_rule_18_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: i
     for number in range(16):
         append(log, b"%03d" % number, epoch=4 + number // 5)
         if number + 1 == flushed:
-            log._flusher.flush_now(log.log_end_offset)
+            log.flusher.flush_now(log.log_end_offset)
     assert log.segment_count >= 3
     whole = content(log)
     disk.power_cut(Random(seed))
@@ -505,7 +505,7 @@ def test_rule_18_a_flush_syncs_an_epoch_that_a_killed_process_has_not_synced(clo
     disk, path = FakeFileSystem(), f"{DIRECTORY}/leader-epoch-checkpoint"
     log = new_log(disk)
     append(log, epoch=1)
-    log._flusher.flush_now(log.log_end_offset)
+    log.flusher.flush_now(log.log_end_offset)
     append(log, epoch=2)
     disk.crash()
     log = reopened(disk, recovery_point=1)

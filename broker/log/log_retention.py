@@ -1,0 +1,92 @@
+"""Applies retention to a log. `retention.py` decides which segments are due.
+
+It takes two steps, with a checkpoint between them: `pass_old_segments` moves the log start, and `delete_old_segments`
+removes the files. A power cut may bring back some of the deleted segments and not the ones after them. Recovery would
+take that gap for damage, unless it knows that the gap is below the log start.
+
+Nothing is deleted before the topic's settings are known.
+"""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect_right
+from itertools import islice
+
+from ...proto.identifiers import Offset
+from .errors import CorruptFileError
+from .partition_log import PartitionLog
+from .retention import SegmentAge, deletable_segments
+
+logger = logging.getLogger(__name__)
+
+
+def pass_old_segments(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> bool:
+    """Moves the log start past the segments that are due, and returns True if there are any. Without `now_ms`, none is
+    too old.
+    """
+    count = _count_deletable(log, now_ms, high_watermark)
+    if count:
+        _pass_segments(log, count, now_ms)
+    return count > 0
+
+
+def delete_old_segments(log: PartitionLog, now_ms: int, high_watermark: Offset) -> int:
+    """Deletes the segments that are due, and returns their number. Their files are only renamed; see
+    `PartitionLog.take_deleted_files`.
+
+    :raises KafkaStorageError: the disk failed.
+    """
+    try:
+        count = _count_deletable(log, now_ms, high_watermark)
+        if not count:
+            return 0
+        log.storage.check_descriptors(log.segments.active.path)
+        if count == len(log.segments):
+            log.begin_segment(log.log_end_offset, now_ms, to_delete=True)
+        _pass_segments(log, count, now_ms)
+        log.state.store_log_start(log.log_start_offset)
+        log.internals.old_segments.drop(count)
+    except (OSError, CorruptFileError) as error:
+        raise log.storage.error("deleting old segments failed", error) from error
+    logger.info(
+        "log_segments_deleted partition=%s count=%d log_start_offset=%d",
+        *(log.topic_partition, count, log.log_start_offset),
+    )
+    return count
+
+
+def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offset) -> int:
+    """Returns how many segments, from the front, are due. That may be all of them."""
+    if not log.config.is_known:
+        return 0
+    segments, ends = log.segments, log.segments.ends(log.log_end_offset)
+    if not log.applies_retention:
+        count = bisect_right(ends, min(log.log_start_offset, high_watermark))
+        return count - (count == len(segments) and not segments.active.size)
+    ages = [
+        SegmentAge(end, segment.size, segment.largest[0], segment.modified_ms)
+        for segment, end in zip(segments, ends, strict=True)
+    ]
+    return deletable_segments(
+        ages,
+        now_ms=now_ms,
+        log_start_offset=log.log_start_offset,
+        # The age of damaged records is unknown, and other replicas would follow this log start.
+        high_watermark=Offset(min(high_watermark, log.damage.repairable_from())),
+        retention_ms=log.config.retention_ms,
+        retention_bytes=log.config.retention_bytes,
+    )
+
+
+def _pass_segments(log: PartitionLog, count: int, now_ms: int | None) -> None:
+    end, bytes_max = log.segments.ends(log.log_end_offset)[count - 1], log.config.retention_bytes
+    if end > log.log_start_offset:
+        is_for_size = (
+            bytes_max is not None and sum(each.size for each in islice(log.segments, count, None)) >= bytes_max
+        )
+        log.state.due_ms = 0 if is_for_size or now_ms is None else max(log.state.due_ms, now_ms)
+        log.advance_log_start_to(end)
+        if log.on_retention is not None:
+            log.on_retention()
+    log.state.write_log_start(log.log_start_offset)
