@@ -1,11 +1,12 @@
 """What an open log knows about its own damage (rule 39): the one place where a damaged range is recorded.
 
 A damaged range lies inside the log. The log end is right, so the replica stays in sync and serves the rest, while
-`replication/repair/` fetches the range from another replica. Whoever meets something wrong calls `examine`, which
+`replication/repair/` fetches the range from another replica. Code that meets something wrong calls `examine`, which
 checks the batches there and records what it finds.
 
-The ranges are kept with their segments, so they go when those are truncated or deleted. While there is damage, a small
-file tells the next start where to look, and that the snapshots and the indexes of aborted transactions are incomplete.
+The ranges are kept with their segments, so they disappear when those are truncated or deleted. While there is damage, a
+small file tells the next start where to look, and that the snapshots and the indexes of aborted transactions are
+incomplete.
 """
 
 from __future__ import annotations

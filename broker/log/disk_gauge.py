@@ -1,9 +1,9 @@
 """How full the broker's disk is, and who may still write to it.
 
-Replicas fill up together, so a full disk is not left to the first write that fails. The broker refuses records of
+Replicas fill up together, so the broker does not wait for the first write to fail. The broker refuses records of
 clients while some space is left. Metadata, committed offsets, compaction and retention need that space, also to make
-room again. It is a limit on free space and not a file that is set aside: nothing has to be written or deleted for it,
-it grows with the disk, and brokers that share a disk keep the same reserve.
+room again. The reserve is a limit on free space and not a placeholder file: nothing has to be written or deleted for
+it, it grows with the disk, and brokers that share a disk keep the same reserve.
 
     free space                      who may write
     above the reserve               everybody

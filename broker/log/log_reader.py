@@ -159,7 +159,7 @@ class LogReader:
         if self._state.has_gaps and not is_examined and self._has_doubtful_offsets(segment, position, data, trimmed):
             raise DamagedBatchError("a base offset is in doubt")
         if trimmed.end > trimmed.start:
-            # Those who keep up with the end of the log must not pay for a further call of the system.
+            # A reader that keeps up with the end of the log must not pay for another system call.
             is_tail = position > 0 and len(data) == size_left and segment is self._segments.active
             if not is_tail and not is_examined and self._damage.is_in_doubt(segment):
                 raise DamagedBatchError("it may be another file")

@@ -7,7 +7,7 @@
     anything else: other bytes of a       the file is copied with them,     there is the old file or the new one
     compacted peer, a bad sector          and the copy takes its name
 
-Appends, reads, truncations and retention go on meanwhile. Compaction leaves a damaged log alone.
+Appends, reads, truncations and retention continue during a repair. Compaction leaves a damaged log alone.
 """
 
 from __future__ import annotations

@@ -71,7 +71,7 @@ class LogStorage:
             self.on_failure(self.topic_partition)
 
     def note_rebuilt(self, damage: object, source: str = "the batches") -> None:
-        """Tells the status of a small file of this log that is made again; see `RebuiltFiles.note`."""
+        """Reports that a small file of this log is being rebuilt; see `RebuiltFiles.note`."""
         self.rebuilt.note(self.topic_partition, damage, source)
 
     def failed(self) -> KafkaStorageError:

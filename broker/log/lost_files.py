@@ -1,7 +1,7 @@
 """Notices files and folders of an open log that somebody has deleted, so that they count as damage (rule 40).
 
-The disk has not failed then, and neither does the log: whoever meets such a file goes on or tries again, and
-`replication/repair/` writes the segment again from its open descriptor or from another replica.
+The disk has not failed then, and neither does the log: the operation that meets such a file continues or is retried,
+and `replication/repair/` writes the segment again from its open descriptor or from another replica.
 """
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ from .flusher import Flusher
 from .follower_run import LogEnd, checked_headers
 from .leader_epochs import LeaderEpochs
 from .log_config import LogConfig
-from .log_parts import AppendedBatch as AppendedBatch  # re-exported for those who append
+from .log_parts import AppendedBatch as AppendedBatch  # re-exported for callers that append
 from .log_parts import LogParts
 from .log_reader import LogReader
 from .log_storage import LogStorage
@@ -255,8 +255,8 @@ class PartitionLog:
         self, marker: TransactionMarker, transaction_version: int, *, leader_epoch: LeaderEpoch, now_ms: int
     ) -> AppendedBatch:
         """Appends the marker that ends a transaction, in this version of the protocol. A repeated marker is a duplicate
-        and changes nothing. It gets the offset of the last record, so that who waits for that waits for the first
-        attempt too.
+        and changes nothing. It gets the offset of the last record, so a caller that waits for that offset also waits
+        for the first attempt.
 
         :raises InvalidProducerEpochError, TransactionCoordinatorFencedError: see `ProducerStates.check_marker`.
         :raises KafkaStorageError: the disk failed; nothing was appended.
@@ -381,7 +381,7 @@ class PartitionLog:
             self._want_flush()
 
     def _append_failed(self, error: OSError | CorruptFileError) -> NoReturn:
-        """Rule 27: removes a half-written batch. The caller gives up the leadership."""
+        """Rule 27: removes a half-written batch. The caller resigns as leader."""
         segment = self.segments.active
         logger.error("log_append_failed partition=%s path=%s error=%s", self.topic_partition, segment.path, error)
         if isinstance(error, CorruptFileError):
@@ -696,7 +696,7 @@ class PartitionLog:
         self.storage.directory = directory
         self.truncations += 1  # a thread that reads may have missed a file
         self._reader.forget_positions()
-        self.take_deleted_files()  # they go with the old folder
+        self.take_deleted_files()  # they are deleted with the old folder
         for segment in self.segments:
             segment.relocate(directory)
         self.aborted.relocate(directory)
@@ -768,7 +768,7 @@ class PartitionLog:
             raise self.storage.failed()
 
     def close_files(self) -> None:
-        """Closes the files without writing anything: the log is being deleted, or the process gives up."""
+        """Closes the files without writing anything: the log is being deleted, or the process is ending uncleanly."""
         self.storage.closed = True
         self._old_segments.abandon()
         for segment in self.segments:

@@ -1,4 +1,4 @@
-"""The small files that were found damaged and made again, until the status has been told (rule 40)."""
+"""Collects the small files that were found damaged and were rebuilt, until the status reports them (rule 40)."""
 
 from __future__ import annotations
 

@@ -77,7 +77,7 @@ def checked_piece(
 
 
 def empty_piece(first_offset: int, end_offset: int, epochs: EpochCache) -> Piece:
-    """Returns a piece without records, for offsets that are given up. It ends early where the epoch does."""
+    """Returns a piece without records, for offsets that an operator discards. It ends early where the epoch does."""
     epoch, next_start = epochs.span_at(first_offset)
     end_offset = min(end_offset, next_start or end_offset, first_offset + RELATIVE_OFFSET_MAX)
     return Piece(first_offset, end_offset, filler(first_offset, end_offset, epoch or 0))

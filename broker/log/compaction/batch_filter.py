@@ -129,7 +129,7 @@ def _choose(
     batch: bytes, records: bytes, header: RecordBatchHeader, rules: CleaningRules
 ) -> tuple[bytearray, int, bool, bool]:
     """Returns 1 for each record that stays, the number of records without a key, whether a tombstone stays, and whether
-    one goes because its time is over.
+    one is removed because its time is over.
     """
     tombstones_go = _is_due(header, rules) and header.next_offset <= rules.removable_below
     latest, end_offset = rules.offsets.latest, rules.offsets.end_offset

@@ -290,7 +290,7 @@ class LogCleaner:
             totals: list[CleanedBytes] = []
             # Once per compaction, because it takes time. Later batches are not part of this compaction anyway.
             needs = ProducerNeeds(log.producer_states.last_offsets(), log.producer_states.marker_epochs())
-            # Aborted records go because of their marker, which may lie after the last key that the map has space for.
+            # Aborted records are removed because of their marker, which may lie after the last key in the map.
             end_offset = wanted[-1][0].end_offset if aborted and wanted else offsets.end_offset
             transactions = TransactionFilter(end_offset)
             # A record of a transaction only replaces others because of its marker, which is below the high watermark.
@@ -326,7 +326,7 @@ class LogCleaner:
     async def _replace(
         self, log: PartitionLog, group: list[Segment], cleaned: CleanedBytes, truncations: int
     ) -> CleanedBytes | None:
-        """Returns None if the log has changed meanwhile."""
+        """Returns None if the log has changed since the compaction began."""
         new = cleaned.segment
         if new is not None:
             check_identities(log, group)  # a damaged log refuses the new segment
@@ -363,7 +363,7 @@ async def _swap_in(log: PartitionLog, old: list[Segment], new: Segment, truncati
 
 
 async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, truncations: int) -> bool:
-    """Stores that tombstones or markers are about to go. Returns False, and removes `new`, if they may not any more:
+    """Stores that tombstones or markers will be removed. Returns False, and removes `new`, if they must stay now:
     a replica was added or has lost its log since the compaction began. :raises OSError: the disk failed.
     """
     is_noted = False

@@ -1,10 +1,10 @@
-"""What compaction does with transactions: their aborted records go at once, and their markers last. Pure.
+"""Compacts transactions: their aborted records are removed at once, and their markers last. Pure.
 
 An aborted record counts for nothing, so it does not replace an earlier record with its key either. A marker stays as
 long as there is a batch of its transaction, even an empty one: without the marker, the transaction would be open again.
-Then it gets a delete horizon, like a tombstone, and goes once that has passed (KIP-534) and all replicas are compacted
-past it (rule 41). The marker that holds the last epoch of a producer stays until the log forgets the producer, because
-it keeps earlier epochs away.
+Then it gets a delete horizon, like a tombstone, and is removed once that has passed (KIP-534) and all replicas are
+compacted past it (rule 41). The marker that holds the last epoch of a producer stays until the log forgets the
+producer, because it keeps earlier epochs away.
 """
 
 from __future__ import annotations

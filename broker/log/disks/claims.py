@@ -5,7 +5,7 @@ it in `meta.properties`, beside its own. So the broker counts as wiped only if a
 
 Each directory also names the others. One that is named and not there is *missing*: it has failed, is not mounted, was
 replaced, or was taken out of `log.dirs`. It stays in the list until no replica waits for it any more. A new directory
-may stand where one was of which the others do not know, because they are old copies. So it counts as a missing one too.
+may have replaced one that the others do not name because they are old copies, so it also counts as missing.
 """
 
 from __future__ import annotations

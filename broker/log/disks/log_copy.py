@@ -1,6 +1,6 @@
 """Copies the files of a log that is in use, in rounds. Each round copies what has changed since the last one.
 
-Between two truncations, segments only grow, so a round copies just their new ends. Any other file is copied whole.
+Between two truncations, segments only grow, so a round copies just their new ends. Any other file is copied in full.
 Every file is synced, because the copy takes over the recovery point of the log.
 """
 
@@ -24,7 +24,7 @@ class Part(NamedTuple):
     begin: int
     end: int
     modified_ms: int
-    version: object  # of the file; it is copied whole if that changes
+    version: object  # of the file; it is copied in full if that changes
 
 
 class LogCopy:
@@ -89,7 +89,7 @@ class LogCopy:
             self._write(target, position, data)
             self.size_bytes += size * part.name.endswith(".log")
             yield size
-        self._file_system.set_modified(target, part.modified_ms)  # retention may go by it
+        self._file_system.set_modified(target, part.modified_ms)  # retention may use this time
         sync_file(self._file_system, target)
         self._copied[part.name] = part
 

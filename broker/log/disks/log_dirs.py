@@ -94,7 +94,7 @@ class LogDirs:
         marked = _common([each.marked_broker_epoch for each in used]) if is_known else None
         self.killed_broker_epoch: Final = marked if self.previous_broker_epoch is None else None
 
-    # -- who this is
+    # -- identity
 
     @property
     def log_dir_id(self) -> UUID:

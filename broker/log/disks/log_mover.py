@@ -10,7 +10,7 @@
 Nothing is appended between 2 and 5. So no disk ever has a log that lacks acknowledged records, whichever of the two is
 missing at the next start. The replica keeps its role and its state, and clients notice only the pause.
 
-Compaction rests while a log is copied, and a damaged log waits for its repair.
+Compaction pauses while a log is copied, and a damaged log waits for its repair.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class LogMover:
                     target.discard_folder(path)
 
     def move(self, key: TopicIdPartition, source: LogManager, target: LogManager) -> ErrorCode:
-        """Has a log moved, in place of any earlier move of it. If `target` is `source`, it stays."""
+        """Starts to move a log, and cancels any earlier move of it. If `target` is `source`, it stays."""
         move, gauge = _Move(key, source.logs[key], source, target), target.disk.gauge
         earlier = self._moves.get(key)
         if earlier is not None and earlier.target is target and earlier.log is move.log:

@@ -4,7 +4,7 @@ That happens if a disk comes back whose replicas were copied again, if a process
 somebody has copied a folder. One log stays, and the other is set aside:
 
     the directories                               the log that stays, by the first rule that decides
-    one was away, and has seen older metadata     it has all records of the other one; it was not given up
+    one was away, and has seen older metadata     it has all records of the other one; it was not replaced
                                                   (`replaced_logs.py`); its directory was not away
     both have seen the same                       its directory's checkpoint names it, and it is as long as that says;
                                                   it has all records of the other one; the checkpoint names it; it has

@@ -1,6 +1,7 @@
 """Finds out whether the disk of a log directory has failed, also while nobody writes to it.
 
-One error of one log does not tell: it may be a bad sector, which is repaired. So the probe writes and syncs a file.
+A single error in one log proves nothing: it may be a bad sector, which is repaired. So the probe writes and syncs a
+file.
 """
 
 from __future__ import annotations

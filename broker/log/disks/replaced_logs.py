@@ -1,9 +1,9 @@
-"""Remembers which logs were given up while their directory was missing (rule 46).
+"""Remembers which logs were replaced while their directory was missing (rule 46).
 
 That directory may come back when the one with the newer log is missing, as when a disk is mounted over the bare mount
 point that has stood in for it. Its old log is intact, and would pass for the one that the controllers count on.
 
-So every working directory notes when the broker gives a log up. A log is *outdated* if another directory has a newer
+So every working directory notes when the broker replaces a log. A log is *outdated* if another directory has a newer
 note about it than its own directory. Notes are not synced, and a damaged one is skipped: either can make a replica
 wait that need not, but only while a directory is missing.
 """

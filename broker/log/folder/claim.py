@@ -1,7 +1,7 @@
 """A broker's claim to its data folder: nothing there changes before it is certain whose folder it is.
 
     step              what it does                                           what it changes
-    FolderClaim(...)  looks whose data it is; locks a folder in use before    nothing
+    FolderClaim(...)  reads whose data it is, and locks a used folder        nothing
     check_purpose     keeps test clusters and real ones apart                nothing
     check_cluster     compares the cluster that the controllers belong to    nothing
     take              creates and locks a new folder                         creates the folder and its lock file
@@ -33,10 +33,10 @@ _OWN_FILES: Final = (RUN_MARKER, CHECKED_CHECKPOINT)
 
 
 class FolderClaim:
-    """See above. `release` ends it, as does the end of this process."""
+    """The claim to one log directory. It ends with `release`, or with this process."""
 
     def __init__(self, file_system: FileSystem, folder: str, node_id: BrokerId) -> None:
-        """Looks whose folder it is, and keeps other processes out if it was used before.
+        """Reads whose folder it is, and keeps other processes out if it was used before.
 
         :raises LogDirectoryError: it is in use, or has the data of another broker or program, or cannot be read
         """
@@ -77,7 +77,7 @@ class FolderClaim:
         return file_system.status(f"{self.folder}/{META_PROPERTIES}") is not None  # only the lock file was deleted
 
     def join(self, broker_directory_id: UUID, directories: Mapping[UUID, str]) -> None:
-        """Has `mark` write which log directories the broker has, this one among them, and their common id."""
+        """Makes `mark` write which log directories the broker has, this one among them, and their common id."""
         own = self._properties.directory_id
         self._properties = replace(
             self._properties,

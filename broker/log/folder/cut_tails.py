@@ -1,6 +1,6 @@
 """Sets aside what recovery cuts off a log, because it may be the last copy of committed records (rule 40).
 
-The copy is a folder like those of `set_aside.py`, which lists it and lets it give way to newer ones.
+The copy is a folder like those of `set_aside.py`, which lists it and drops it if newer ones need the space.
 """
 
 from __future__ import annotations

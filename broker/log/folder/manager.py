@@ -89,7 +89,7 @@ class SharedParts(NamedTuple):
 
     @classmethod
     def of(cls, config: LogManagerConfig) -> SharedParts:
-        """New ones."""
+        """Creates the parts for a broker with this configuration."""
         return cls(DescriptorPool(config.open_segments_max or _open_segments_max()), RebuiltFiles(), asyncio.Lock())
 
 
@@ -113,7 +113,7 @@ class LogManager:
         self.was_wiped = False
         """True if the start has found the marker of a clean stop, and no checkpoints."""
         self.failure: str | None = None
-        """Why the whole folder is given up; see `fail`."""
+        """Why the folder can no longer be used; see `fail`."""
         self.future_folders: dict[TopicIdPartition, str] = {}
         """What the start has found of moves into this folder."""
         self._folder = folder = claim.folder
@@ -220,7 +220,7 @@ class LogManager:
             raise
         return manager
 
-    # -- who this is
+    # -- identity
 
     @property
     def log_dir_id(self) -> UUID:
@@ -243,7 +243,7 @@ class LogManager:
         return self.previous_broker_epoch is not None
 
     def distrust(self) -> None:
-        """Has the last stop count as unclean, also at the next start. Call it before the broker registers."""
+        """Makes the last stop count as unclean, also at the next start. Call it before the broker registers."""
         self.previous_broker_epoch = self.killed_broker_epoch = self.marked_broker_epoch = None
         self.run_marker.remove()
 
@@ -265,7 +265,7 @@ class LogManager:
         return os.path.abspath(self._folder)
 
     def fail(self, reason: str) -> None:
-        """Gives the folder up, because its disk has failed. All its logs fail, and are only forgotten when they are
+        """Stops using the folder, because its disk has failed. All its logs fail, and are only forgotten when they are
         removed: the next start sets them aside.
         """
         logger.error("log_directory_failed folder=%s error=%s", self._folder, reason)
@@ -277,7 +277,7 @@ class LogManager:
                 log.storage.fail(f"its log directory has failed: {reason}")
 
     def discard_folder(self, path: str) -> None:
-        """Has a folder removed that is no log. If the disk fails, the next start finds it."""
+        """Schedules the removal of a folder that is not a log. If the disk fails, the next start finds it."""
         name = f"{self._folder}/{deleted_name(TopicPartition('move', 0), uuid4().hex)}"
         try:
             self.file_system.replace(path, name)
@@ -679,7 +679,7 @@ class LogManager:
         self.scrubber.start()
 
     def hurry_retention(self, is_urgent: bool) -> None:
-        """Has retention run every few seconds, as on a full disk, while the disk of another broker is full."""
+        """Makes retention run every few seconds, as on a full disk, while the disk of another broker is full."""
         self._housekeeping.others_lack_space = is_urgent
 
     async def apply_retention(self) -> int:

@@ -173,7 +173,7 @@ class OffsetCheckpoints:
             return {}
 
     def verify(self) -> None:
-        """Reads the files again, and has the next `write` replace those that were damaged since the last one.
+        """Reads the files again, and makes the next `write` replace those that were damaged since the last one.
 
         :raises OSError: the disk failed.
         """

@@ -1,10 +1,11 @@
-"""Records that this broker has given up and still keeps, until an operator drops them (rules 24 and 36).
+"""Records that this broker has removed from its logs, and keeps until an operator drops them (rules 24 and 36).
 
-Each lot is a folder `<topic>-<partition>.<id>-stray` beside the logs, with Kafka's segment files in it. Kafka ignores
+Each entry is a folder `<topic>-<partition>.<id>-stray` beside the logs, with Kafka's segment files in it. Kafka ignores
 such a folder, and its tools can read the files. It is a whole log that was renamed, or a copy of records that a replica
 is about to delete. A copy gets its name when all of it is on disk; until then a start would remove it.
 
-Copies are bounded by log.set.aside.bytes. Only those that were made as a precaution ever give way to newer ones.
+Copies are bounded by log.set.aside.bytes. Only those that were made as a precaution are dropped to make room for newer
+ones.
 """
 
 from __future__ import annotations
@@ -139,7 +140,7 @@ class SetAsideFolders:
             first, end, time_ms = (int(content[key]) % 2**63 for key in ("first_offset", "end_offset", "time_ms"))
             reason = SetAsideReason(content["reason"])
         except (OSError, ValueError, KeyError, TypeError, OverflowError, RecursionError):
-            return entry  # the records matter, and a stray never gives way
+            return entry  # the records matter, and a stray is never dropped for space
         return replace(entry, reason=reason, first_offset=first, end_offset=end, time_ms=time_ms)
 
     def _segments_in(self, path: str) -> list[int]:
@@ -216,7 +217,7 @@ class SetAsideFolders:
             await self._remove(entry, makes_room=True)
 
     def _to_drop(self, known: dict[str, SetAside], size_bytes: int) -> list[SetAside] | None:
-        """The oldest precautions that must go for a new copy to fit; None if that would not be enough."""
+        """The oldest precautions to drop so that a new copy fits; None if that would not be enough."""
         copies = [entry for entry in known.values() if entry.reason in _COPIES]
         excess = sum(entry.size_bytes for entry in copies) + size_bytes - self._bytes_max
         spare = [entry for entry in copies if entry.reason is SetAsideReason.PRECAUTION]
@@ -298,7 +299,7 @@ class SetAsideFolders:
 
     async def _remove(self, entry: SetAside, *, makes_room: bool) -> None:
         path = f"{self._folder}/{deleted_name(entry.topic_partition, uuid4().hex)}"
-        self._file_system.replace(f"{self._folder}/{entry.name}", path)  # so that half a copy never passes for a whole
+        self._file_system.replace(f"{self._folder}/{entry.name}", path)  # so that half a copy is never taken for all
         if self._known is not None:
             self._known.pop(entry.name, None)
         logger.warning("set_aside_dropped folder=%s reason=%s makes_room=%s", entry.name, entry.reason, makes_room)

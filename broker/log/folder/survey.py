@@ -7,25 +7,29 @@ adds a wide margin to these numbers, and the controllers compare the logs themse
 from __future__ import annotations
 
 import re
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from ....cluster.process.file_system import FileSystem, read_file
 from ....proto.errors import KafkaError
 from ....proto.identifiers import NONE_ID, Offset
-from ....proto.records.batch import RecordBatchHeader
-from ....proto.recovery_pb2 import LogSurvey
+from ....proto.records.batch import DELETE_HORIZON_FLAG, HEADER_SIZE, RecordBatchHeader, parse_header
+from ....proto.recovery_pb2 import EpochStart, LogSurvey
 from ..checkpoints import LEADER_EPOCH_CHECKPOINT, read_epochs, read_topic_id
 from ..epoch_cache import EpochEntry
 from ..errors import CorruptFileError
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX
 from ..producers.producer_state import ProducerStates
-from ..segments.segment import LOG_SUFFIX
+from ..segments.offset_index import OffsetIndex
+from ..segments.segment import INDEX_SUFFIX, LOG_SUFFIX, file_name, offset_named
 from ..segments.segment_scan import IntactBatch, SegmentScan
-from .epoch_starts import epoch_starts
+from ..state_file import NO_GAPS, read_state
 from .names import is_partition_folder
 
+_EPOCHS_MAX: Final = 100
 _NUMBERED: Final = re.compile(r"(\d{20})(\.\w+)")
 _UNREADABLE: Final = (OSError, CorruptFileError, KafkaError)
 
@@ -50,7 +54,7 @@ def survey_logs(file_system: FileSystem, folder: str) -> Iterator[LogSurvey]:
                 first_leader_epoch=min(epochs, default=NONE_ID),
                 last_leader_epoch=max(epochs, default=NONE_ID),
                 last_producer_id=max(producer_ids, default=NONE_ID),
-                epoch_starts=epoch_starts(file_system, directory, files, checkpoint),
+                epoch_starts=_epoch_starts(file_system, directory, files, checkpoint),
             )
 
 
@@ -95,3 +99,74 @@ def _headers(file_system: FileSystem, path: str, base_offset: int) -> Iterator[R
         yield from (each.header for each in scan.run() if isinstance(each, IntactBatch))
     finally:
         file_system.close(descriptor)
+
+
+def _epoch_starts(
+    file_system: FileSystem, directory: str, files: Sequence[str], epochs: Sequence[EpochEntry]
+) -> Iterator[EpochStart]:
+    """Yields the first batch of each of the newest epochs, unless it cannot be read or was changed by compaction.
+
+    Controllers that came back from an old copy give out leader epochs a second time. Only the batches then show that
+    two logs with the same epochs have different records.
+    """
+    names = (offset_named(name.removesuffix(LOG_SUFFIX)) for name in files if name.endswith(LOG_SUFFIX))
+    segments = sorted(offset for offset in names if offset is not None)
+    state = read_state(file_system, directory).stored
+    has_no_gaps = state is not None and state.cleaned_by == NO_GAPS
+    for entry in epochs[-_EPOCHS_MAX:]:
+        if (place := bisect_right(segments, entry.start_offset)) == 0:
+            continue
+        try:
+            previous, batch = _batch_at(file_system, directory, segments[place - 1], entry.start_offset)
+        except OSError:
+            continue
+        if batch is not None and batch.partition_leader_epoch == entry.epoch and _is_as_written(batch):
+            is_first = entry.start_offset == 0 or (has_no_gaps and _follows_older_epoch(batch, previous))
+            yield EpochStart(epoch=entry.epoch, base_offset=batch.base_offset, crc=batch.crc, is_first=is_first)
+
+
+def _follows_older_epoch(batch: RecordBatchHeader, previous: RecordBatchHeader | None) -> bool:
+    """The checkpoint does not prove it: one that was rebuilt lets an epoch begin after a missing segment."""
+    if previous is None or previous.next_offset != batch.base_offset:
+        return False
+    return previous.partition_leader_epoch < batch.partition_leader_epoch
+
+
+def _is_as_written(batch: RecordBatchHeader) -> bool:
+    return batch.record_count == batch.last_offset_delta + 1 and not batch.attributes & DELETE_HORIZON_FLAG
+
+
+def _batch_at(
+    file_system: FileSystem, directory: str, segment: int, offset: int
+) -> tuple[RecordBatchHeader | None, RecordBatchHeader | None]:
+    """Returns the batch before this offset in the segment, and the intact batch that begins there."""
+    path = f"{directory}/{file_name(segment, LOG_SUFFIX)}"
+    size = status.size if (status := file_system.status(path)) else 0
+    position, previous = _position_before(file_system, directory, segment, offset), None
+    descriptor = file_system.open(path, read_only=True)
+    try:
+        read = partial(_read, file_system, descriptor)
+        while len(data := read(position, HEADER_SIZE)) == HEADER_SIZE:
+            header = parse_header(data)
+            if header.base_offset >= offset or header.size_bytes < HEADER_SIZE:
+                scan = SegmentScan(read, size, base_offset=segment, end_offset=None, gaps=True)
+                return previous, header if header.base_offset == offset and scan.is_intact(position, offset) else None
+            position, previous = position + header.size_bytes, header
+        return previous, None
+    finally:
+        file_system.close(descriptor)
+
+
+def _read(file_system: FileSystem, descriptor: int, position: int, size: int) -> bytes:
+    return file_system.pread(descriptor, size, position)
+
+
+def _position_before(file_system: FileSystem, directory: str, segment: int, offset: int) -> int:
+    """Where the index has the last batch that ends below this offset; 0 without one. It is not checked."""
+    entry = OffsetIndex.entry
+    with suppress(OSError):
+        data = read_file(file_system, f"{directory}/{file_name(segment, INDEX_SUFFIX)}")
+        slots = range(0, len(data) - entry.size + 1, entry.size)
+        if count := bisect_left(slots, offset - segment, key=lambda at: entry.unpack_from(data, at)[0]):
+            return max(0, int(entry.unpack_from(data, slots[count - 1])[1]))
+    return 0

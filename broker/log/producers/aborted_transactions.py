@@ -1,7 +1,7 @@
 """The aborted transactions of one log, for consumers with isolation.level=read_committed (KIP-98).
 
 Each segment with abort markers has an index of them (`segments/transaction_index.py`). Leader and follower add the
-entries when they append the markers. An index is made again from the batches if it does not have the checksum that
+entries when they append the markers. An index is rebuilt from the batches if it does not have the checksum that
 memory or the segment's summary has for it, or if a start has to read its segment (rule 40).
 
 Compaction removes the records of aborted transactions, so a compacted segment has no index.

@@ -31,13 +31,13 @@ logger = logging.getLogger(__name__)
 
 SNAPSHOT_SUFFIX: Final = ".snapshot"
 _DISTANCE_BYTES: Final = 8 << 20
-"""From one snapshot to the next in the active segment."""
+"""The distance between two snapshots in the active segment."""
 _DISTANCE_BATCHES: Final = 5_000
-"""Or so many batches, however small: to read a header takes microseconds."""
+"""A snapshot is also due after this many batches, however small, because each header takes microseconds to read."""
 _WEIGHT: Final = 500
-"""It is so many times a snapshot's size at least: with thousands of producers, one takes milliseconds."""
+"""The distance is at least this many times a snapshot's size: with thousands of producers, one takes milliseconds."""
 _WITHIN_MAX: Final = 16
-"""A roll has to rename them all while an append waits."""
+"""The most extra snapshots in the active segment. A roll has to rename them all while an append waits."""
 
 
 class ProducerSnapshots:

@@ -56,7 +56,7 @@ from ....proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader
 from ....proto.records.transaction_marker import TransactionMarker
 from .open_transactions import AbortMarker, OpenTransactions
 from .producer_entry import NO_EPOCH, SEQUENCE_MASK, ProducedBatch, Producers, decode_snapshot, encode_snapshot
-from .producer_entry import ProducerEntry as ProducerEntry  # re-exported for those who show it
+from .producer_entry import ProducerEntry as ProducerEntry  # re-exported for code that shows it
 
 BATCHES_RETAINED: Final = 5
 PRODUCERS_MAX: Final = 100_000

@@ -513,7 +513,7 @@ class LogLoader:
                 sync_file(self._file_system, f"{directory}/{name}")
         self._file_system.sync_folder(directory)
 
-    # -- what goes with the batches
+    # -- what is derived from the batches
 
     def _settle_aborts(self, rows: SegmentList, end: Offset) -> tuple[int, int] | None:
         """Replaces the indexes that were not loaded. Returns the offsets where damage may hide abort markers."""

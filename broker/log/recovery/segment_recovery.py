@@ -1,4 +1,4 @@
-"""Reads the segments that a start cannot take on trust: their indexes, epochs, aborted transactions and damage."""
+"""Reads the segments that a start cannot trust: their indexes, epochs, aborted transactions and damage."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class ScannedSegment:
 
 def was_compacted(segment: Segment, end_offset: int | None) -> bool:
     """True if a batch has lost records, or there is a gap that no damage explains: intact batches, or the segment's
-    bounds, are on both sides of the batch after it. An empty batch may stand for offsets that were given up.
+    bounds, are on both sides of the batch after it. An empty batch may stand for offsets that were discarded.
     """
     expected, follows_gap = segment.base_offset, False
     for each in SegmentScan(segment.pread, segment.size, base_offset=expected, end_offset=end_offset, gaps=True).run():

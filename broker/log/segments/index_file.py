@@ -118,7 +118,7 @@ class IndexFile:
         return self._entries is not None
 
     def disown_file(self) -> None:
-        """Has the next `write_out` replace the whole file. The entries must be loaded."""
+        """Makes the next `write_out` replace the whole file. The entries must be loaded."""
         self._written = -1
 
     def last_entry(self) -> tuple[int, ...] | None:

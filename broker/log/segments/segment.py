@@ -13,7 +13,7 @@ from ..errors import CorruptFileError, DamagedBatchError
 from ..log_config import LogConfig
 from .descriptor_pool import DescriptorPool
 from .offset_index import OffsetIndex
-from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for those who append
+from .segment_scan import RELATIVE_OFFSET_MAX as RELATIVE_OFFSET_MAX  # re-exported for code that appends
 from .segment_scan import DamagedRange, IntactBatch, SegmentScan, is_damage
 from .segment_summary import SegmentSummary
 from .time_index import TimeIndex
@@ -119,7 +119,7 @@ class Segment:
         self._first_timestamp: int | None = None
         self._created_ms = now_ms
         self._descriptor = -1
-        self._dropped: tuple[int, ...] = ()  # descriptors that only those who have pinned them still use
+        self._dropped: tuple[int, ...] = ()  # old descriptors that are still pinned
         self._pins = 0
         self._close_wanted = False
         self.recently_used = False
