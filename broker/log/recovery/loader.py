@@ -270,7 +270,11 @@ class LogLoader:
             stored = stored._replace(doubt=Doubt.OLD_SEGMENTS)
         elif self._is_id_presumed:
             stored = stored._replace(doubt=Doubt.PRESUMED_ID)
-        has_changed = self._has_swapped or self._shortening is not None or check.state is not State.CURRENT
+        sizes = {segment.base_offset: segment.size for segment in self._segments}
+        has_shrunk = self._shortening is not None or any(
+            summary.size > sizes.get(base_offset, 0) for base_offset, summary in check.summaries.items()
+        )
+        has_changed = has_shrunk or self._has_swapped or check.state is not State.CURRENT
         if has_changed and check.newest is not None:
             stored = stored._replace(generation=check.newest.generation + 1)
         if has_changed or stored != state.stored or not self._files.state.is_intact:
