@@ -106,9 +106,9 @@ def work(
     ahead: int = 0,
     is_outdated: Callable[[], bool] = lambda: False,
 ) -> tuple[list[Operation], list[FakeClient]]:
-    """A worker whose clients end after so many operations: each but the last one by a fatal error.
+    """A worker whose clients end after these numbers of operations: each but the last one by a fatal error.
 
-    `mute`: the first one never answers. `ahead`: so many offsets are taken when it begins.
+    `mute`: the first one never answers. `ahead`: the first offset of each partition.
     """
     log: dict[PartitionKey, list[bytes]] = {topic_partition: [] for topic_partition in PARTITIONS}
     stopping = threading.Event()

@@ -20,7 +20,7 @@ UNKNOWN_LASTS_NS = 60_000_000_000
 
 
 class CommitRead(NamedTuple):
-    """Someone saw a group's committed offset, or began to read by it."""
+    """A client fetched a group's committed offset, or began to read from it."""
 
     number: int  # the entry
     process: int
@@ -138,13 +138,13 @@ class _Judge:
     def __init__(self, register: _Register) -> None:
         acked = sorted(register.acked)
         self._acked_ended = [commit.ended_ns for commit in acked]
-        self._latest: list[_Commit] = []  # of the first n + 1 to end, the one that began last
+        self._latest: list[_Commit] = []  # at n: the last to begin among the first n + 1 acked commits to end
         for commit in acked:
             latest = self._latest[-1] if self._latest else commit
             self._latest.append(commit if commit.began_ns >= latest.began_ns else latest)
         self._commits = sorted(register.acked + register.unknown)
         self._ended = [commit.ended_ns for commit in self._commits]
-        self._began_from: list[int] = []  # the earliest beginning of those from n on
+        self._began_from: list[int] = []  # at n: the earliest start of the commits from index n on
         for commit in reversed(self._commits):
             self._began_from.append(min(commit.began_ns, self._began_from[-1] if self._began_from else commit.began_ns))
         self._began_from.reverse()

@@ -31,7 +31,7 @@ _DAMAGED: tuple[type[Exception], ...] = (KafkaError, *decode_errors())
 
 
 class CompactedLogError(Exception):
-    """The bytes are no log that a compacted topic may have; says where and why."""
+    """The bytes are not a valid compacted log. The message says where and why."""
 
 
 # --- from bytes ---------------------------------------------------------------------------------------------------
@@ -103,7 +103,7 @@ def _read_batch(segment: int, data: bytes, position: int, end: int, latest: _Lat
 def committed_offsets(
     records: Sequence[KeyedRecord], numbers: Mapping[tuple[str, int], int]
 ) -> tuple[CommittedOffset, ...]:
-    """What records of __consumer_offsets say; `numbers`: the history's, by topic and partition.
+    """Decodes records of __consumer_offsets. `numbers` has the history's number of each topic-partition.
 
     :raises CompactedLogError: a record of a committed offset ends early, or names a partition that has no number.
     """
@@ -136,7 +136,7 @@ def _string(data: bytes, position: int) -> tuple[str, int]:
 
 
 class CompactedLogs:
-    """Sees all logs and the last answers of coordinators, then compares."""
+    """Collects all replicas and the final offsets that the coordinators reported, and then compares them."""
 
     def __init__(self, findings: Findings) -> None:
         self._findings = findings
@@ -168,11 +168,11 @@ class CompactedLogs:
         if unknown_groups:
             words.append(f"the offsets of groups {', '.join(unknown_groups)} were not asked for at the end")
         if self._reported and not self._logs:
-            words.append("no replica tells what groups had committed at the end")
+            words.append("no replica shows what groups had committed at the end")
         return tuple(words)
 
     def conclude(self) -> None:
-        """Adds what is wrong."""
+        """Adds the anomalies to the findings."""
         for logs in self._logs.values():
             first = max(logs, key=lambda pair: pair[1].log_end_offset)
             for number, log in logs:
@@ -193,7 +193,7 @@ class CompactedLogs:
         for key in sorted(mine.keys() | its.keys()):
             here, there = mine.get(key), its.get(key)
             if here is not None and here.offset >= end:
-                continue  # the other has not come to it, and what was before it may have been cleaned away
+                continue  # the other log ends before it, and the older record may have been compacted away
             if _kept(here) != _kept(there):
                 self._add(
                     (first[0], second[0]),
@@ -201,7 +201,7 @@ class CompactedLogs:
                 )
 
     def _compare_with_reported(self) -> None:
-        """The partition that holds a group is the one whose log tells of it: one that no log tells of has nothing."""
+        """A group's offsets are in whichever partition mentions the group. If none does, it has no offsets."""
         for number, log in (pair for logs in self._logs.values() for pair in logs):
             for one in log.committed:
                 reported = self._reported.get((one.group, one.partition))
@@ -222,7 +222,7 @@ class CompactedLogs:
 
     def _differs(self, entries: tuple[int, ...], group: str, partition: int, offset: int | None, what: str) -> None:
         reported = "nothing" if offset is None else str(offset)
-        description = f"group {group} had committed {reported}, its coordinator told at the end; {what}"
+        description = f"group {group} had committed {reported}, as its coordinator reported at the end; {what}"
         self._findings.add(AnomalyName.COMMITTED_DIFFERS, partition, entries, description)
 
     def _add(self, entries: tuple[int, ...], description: str) -> None:

@@ -26,12 +26,12 @@ class Run:
     """The time for which one consumer has one partition."""
 
     positions: Positions
-    entry: int  # what last set `next_offset`
-    began_ns: int  # from when on the group's committed offset may have been asked for
+    entry: int  # the entry that last set `next_offset`
+    began_ns: int  # the earliest time at which it may have fetched the group's committed offset
     start: int | None  # from here to `next_offset` all was read; None: not known yet
     next_offset: int | None  # None: not known, the first record will tell
     floor: int | None = None  # where next_offset is None: a record below this would go back
-    from_group: bool = False  # the start is still to be compared with the group's committed offset
+    from_group: bool = False  # the start must still be compared with the group's committed offset
     committed: tuple[int, int] | None = None  # the highest offset that it committed itself, and the entry
 
 
@@ -45,7 +45,7 @@ class _Consumer:
 
 
 class _Gap(NamedTuple):
-    """Offsets that a consumer passed over; an anomaly if anyone read one of them."""
+    """Offsets that a consumer skipped; an anomaly if anyone read one of them."""
 
     name: AnomalyName
     process: int
@@ -65,7 +65,7 @@ class Consumers:
         self._covered: dict[int, list[tuple[int, int]]] = {}
 
     def see(self, number: int, operation: Operation) -> None:
-        """An operation of any kind; those of one process in their order."""
+        """Takes an operation of any kind. The operations of each process must come in order."""
         consumer = self._consumers.setdefault(operation.process, _Consumer())
         match operation.kind:
             case "poll" | "final-poll":
@@ -80,7 +80,7 @@ class Consumers:
             consumer.asked_ns = operation.began_ns
 
     def conclude(self) -> dict[int, Intervals]:
-        """Ends what still runs; returns by partition what was read on past."""
+        """Ends all runs. Returns the ranges of offsets that consumers have passed, by partition."""
         for consumer in self._consumers.values():
             self._drop(consumer, list(consumer.runs))
         return {partition: Intervals(ranges) for partition, ranges in self._covered.items()}

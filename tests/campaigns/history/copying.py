@@ -20,7 +20,7 @@ COPIES: Final = 2
 class Source(NamedTuple):
     """Records of one partition that a transaction copies; `end` is the offset after the last one."""
 
-    partition: int  # the campaign's number, as are those below
+    partition: int  # the partition's number in the history
     begin: int
     end: int
 
@@ -41,7 +41,7 @@ class Copy(NamedTuple):
 
 
 class Ending(StrEnum):
-    """How a transaction ended, as far as its copier knows. It is counted; the judge goes by `Transaction.outcome`."""
+    """How a transaction ended, as far as its copier knows. It is only counted; rules use `Transaction.outcome`."""
 
     COMMITTED = "committed"
     ABORTED = "aborted"  # as the copier wanted it

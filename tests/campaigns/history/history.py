@@ -53,7 +53,7 @@ class HistoryError(Exception):
     """The file is damaged, or its writer broke one of the rules in this module's docstring."""
 
 
-class Sent(NamedTuple):  # a tuple, as are those below: a history holds millions of them
+class Sent(NamedTuple):  # a tuple, because a history holds millions of them
     """One record of a `send`, in the order of the calls; each has an outcome of its own."""
 
     partition: int
@@ -93,26 +93,26 @@ class Rebalance:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """What a client process did, and what came of it.
+    """One operation of a client process, and its outcome.
 
-    * `send`: `sends`. Its outcome: `ok` when all were acked, `failed` when none was appended, else `unknown`.
-    * `poll`: `polls`, in the order in which they came, and the `rebalances` told meanwhile. One that raised holds what
-      it gave before; `unknown` says that it may have swallowed records, so that the next poll may jump forward.
-    * `final-poll`: the same, after the faults healed, by a process that reads from the beginning until all is read.
-    * `assign`: from now on exactly the partitions in `positions`, from these offsets. It ends a subscription.
-    * `subscribe`: what the consumer had is gone; partitions come with the `rebalances` of this or a later operation.
-    * `commit`: `positions` for the `group`, each the next offset to read. `unknown` also where only some were taken, or
-      where the library tried again: the first try may have been taken, whatever the last was told.
-    * `committed`: the group's committed offsets as `positions`, asked of the coordinator; None where there is none.
-    * `final-committed`: the same, after all clients have stopped: the group's offsets change no more.
-    * `crash`: the process is thrown away. Its outcome is `ok`.
+    * `send` has `sends`. It is `ok` if all records were acked, `failed` if none was appended, and otherwise `unknown`.
+    * `poll` has `polls` in their order, and the `rebalances` during it. If it raised, it has the records before the
+      error. `unknown` means that it may have dropped records, so the next poll may jump forward.
+    * `final-poll` is a poll after all faults, by a process that reads everything from the beginning.
+    * `assign` gives the consumer exactly the partitions and offsets in `positions`, and ends a subscription.
+    * `subscribe` drops the consumer's partitions. New ones come with the `rebalances` of this or a later operation.
+    * `commit` has the next offsets to read in `positions`. It is also `unknown` if only some were accepted, or if the
+      library retried, because the first attempt may have succeeded.
+    * `committed` has the group's committed offsets in `positions`, as the coordinator reported them.
+    * `final-committed` is the same after all clients have stopped, when the offsets no longer change.
+    * `crash` means that the process is discarded. Its outcome is `ok`.
     """
 
     process: int
     client: str  # the library: "klamm", "confluent-kafka", "kafka-python"
     kind: Kind
     began_ns: int
-    ended_ns: int  # of an unknown one: when the client gave up
+    ended_ns: int  # if the outcome is unknown, when the client stopped waiting
     outcome: Outcome
     sends: tuple[Sent, ...] = ()
     polls: tuple[Polled, ...] = ()
@@ -144,9 +144,9 @@ class Revocation:
     client: str
     partitions: tuple[int, ...]
     asked_ns: int  # the command was given: from now on some brokers may refuse writes
-    gone_ns: int | None  # every broker refuses them; None: not every broker has said so
+    gone_ns: int | None  # every broker refuses writes; None if not all have confirmed it
     gone_until_ns: int  # the command to give it back was given
-    back_ns: int | None  # every broker takes them again; None as above
+    back_ns: int | None  # every broker accepts writes again; None if not all have confirmed it
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +173,7 @@ class KeyedRecord(NamedTuple):
     """A record of a compacted log."""
 
     offset: int
-    key: str  # as is the value: its bytes in hexadecimal
+    key: str  # in hexadecimal, as is the value
     value: str | None  # None: a tombstone
 
 
@@ -187,15 +187,15 @@ class CommittedOffset(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CompactedLog:
-    """One replica of a compacted topic, read as a `ReplicaLog`: what cleaning must keep of it."""
+    """One replica of a compacted topic on disk, reduced to what compaction must keep."""
 
     broker: int
     topic: str
-    partition: int  # of the topic itself: the campaign has no number for it
+    partition: int  # within the topic, because the history has no numbers for internal partitions
     high_watermark: int  # before the cluster stopped, when every replica was in sync
     log_end_offset: int
     records: tuple[KeyedRecord, ...]  # each key's latest, by offset
-    committed: tuple[CommittedOffset, ...] = ()  # what they say, where it is __consumer_offsets
+    committed: tuple[CommittedOffset, ...] = ()  # the decoded records, for __consumer_offsets only
 
 
 Entry: TypeAlias = Operation | Fault | Revocation | ReplicaLog | CompactedLog | copying.CopyEntry

@@ -22,7 +22,7 @@ NEW_VALUE = 1_000_000_000
 
 
 class _SentAt(NamedTuple):
-    """A record sent and where it stands."""
+    """A sent record, and its place in the history."""
 
     entry: int
     place: int
@@ -124,7 +124,7 @@ def swap_two_acks(history: History, random: Random) -> History | None:
 
 
 def swap_two_sends(history: History, random: Random) -> History | None:
-    """Neither ack tells an offset; the log has them the other way round."""
+    """Neither ack has an offset; the log has them the other way round."""
     read = {polled.value for polled in _final(history)}
     pairs = [(one, two) for one, two in _pairs(history) if one.sent.value in read and two.sent.value in read]
     if not pairs:
@@ -303,7 +303,7 @@ def _append(history: Sequence[Entry], kind: str, positions: tuple[Position, ...]
 def _spoil_poll(
     history: History, random: Random, least: int, spoil: Callable[[list[Polled]], list[Polled]]
 ) -> History | None:
-    """Changes what one poll gave of one partition, where that were at least so many records without a rebalance."""
+    """Changes the records of one partition in a poll that has enough of them and no rebalance."""
     found: list[tuple[int, list[Polled]]] = []
     for number, operation in _operations(history):
         by_partition: dict[int, list[Polled]] = {}

@@ -16,7 +16,7 @@ from campaigns.history.lag import Acks
 NOBODY, OK, FAILED, UNKNOWN = range(4)  # how a row's send ended; NOBODY: no send of it was seen (yet)
 OUTCOME_CODES = {"ok": OK, "failed": FAILED, "unknown": UNKNOWN}
 NONE = -1
-ROWS_AT_ONCE = 4_096  # by which the columns grow
+ROWS_AT_ONCE = 4_096  # the columns grow in steps of this size
 
 
 class Intervals:
@@ -53,7 +53,7 @@ class Records:
         self.polled_offsets = array("q")  # the lowest at which anyone polled it; NONE: nobody did
         self.polled_by = array("q")  # the entry that polled it first
         self._sent_rows: dict[int, array[int]] = {}  # by process: its rows in the order of sending
-        self.unseen = 0  # acked values that nobody polled; once concluded
+        self.unseen = 0  # acked values that nobody polled; `conclude` sets it
         self._last_acks: dict[tuple[int, int], tuple[int, int]] = {}  # by process and partition: offset and entry
         self._duplicates: dict[int, set[int]] = {}  # row to the offsets at which it lies
         self._polled_again: dict[int, set[int]] = {}  # row to the other offsets at which it was polled
@@ -97,7 +97,7 @@ class Records:
                 self._polled_at(number, row, offset)
 
     def conclude(self, covered: dict[int, Intervals], *, all_was_read: bool) -> None:
-        """Adds what only the whole history shows; `covered` are the offsets that some consumer read on past."""
+        """Adds what only the whole history shows; `covered` are the offsets that some consumer has passed."""
         nowhere = Intervals(())
         for row in range(len(self.rows)):
             outcome, polled_offset = self.outcomes[row], self.polled_offsets[row]
@@ -142,7 +142,7 @@ class Records:
         """The offsets that anyone polled, sorted."""
         polled: dict[int, set[int]] = {}
         for partition, offset in zip(self.partitions, self.polled_offsets, strict=True):
-            if offset != NONE:  # nor is it in what lies past the rows
+            if offset != NONE:  # this also skips the unused rows at the end
                 polled.setdefault(partition, set()).add(offset)
         for row, offsets in self._polled_again.items():
             polled[self.partitions[row]].update(offsets)
@@ -194,7 +194,7 @@ class Records:
             self.polled_offsets[row] = offset
 
     def _place(self, number: int, row: int, offset: int) -> None:
-        """Two values at one offset show here, each pair once."""
+        """Records the value at this offset, and reports each pair of different values at one offset once."""
         partition = self.partitions[row]
         other = self.at[partition].setdefault(offset, row)
         if other != row and (row, other) not in self._conflicts:
@@ -227,7 +227,7 @@ class Records:
             self._findings.add(AnomalyName.UNSEEN, partition, (self.sent_by[row],), description)
 
     def _polled_unexpectedly(self, row: int) -> None:
-        """What was polled and had failed, or was never sent."""
+        """Reports a value that was polled although its send had failed, or nobody had sent it."""
         failed = self.outcomes[row] == FAILED
         self._findings.add(
             AnomalyName.ABORTED_READ if failed else AnomalyName.PHANTOM_READ,
@@ -238,9 +238,9 @@ class Records:
         )
 
     def _check_order(self, sent_rows: array[int]) -> None:
-        """Where an ack does not say the offset, a poll does; two acks were compared as they came."""
-        highest: dict[int, tuple[int, int]] = {}  # by partition: offset and row, whoever told it
-        highest_polled: dict[int, tuple[int, int]] = {}  # the same of those that polls alone tell
+        """Checks the order of values whose offsets are known only from polls. `_acked_at` has compared the acks."""
+        highest: dict[int, tuple[int, int]] = {}  # by partition: offset and row, from an ack or a poll
+        highest_polled: dict[int, tuple[int, int]] = {}  # the same for offsets known only from polls
         for row in sent_rows:
             partition, offset = self.partitions[row], self.acked_offsets[row]
             acked = offset != NONE

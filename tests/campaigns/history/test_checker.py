@@ -1,4 +1,4 @@
-"""Every anomaly in a history by hand that shows it and nothing else, and what comes near it and is fine."""
+"""For each anomaly of records, a handwritten history that shows only it, and similar histories that are valid."""
 
 from __future__ import annotations
 

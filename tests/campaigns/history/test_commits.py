@@ -1,4 +1,4 @@
-"""Anomalies of committed offsets, in histories by hand that show one and nothing else, and what comes near them."""
+"""For each anomaly of committed offsets, a handwritten history that shows only it, and similar valid histories."""
 
 from __future__ import annotations
 

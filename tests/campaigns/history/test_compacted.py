@@ -18,7 +18,7 @@ from campaigns.history.findings import AnomalyName
 from campaigns.history.history import CommittedOffset, KeyedRecord
 
 NUMBERS = {("orders", 1): 5}
-WHOLE = ((0, "a", "1"), (5, "b", "2"), (9, "c", "3"))
+RECORDS = ((0, "a", "1"), (5, "b", "2"), (9, "c", "3"))
 
 
 def hexed(*records: tuple[int, bytes, bytes | None]) -> tuple[KeyedRecord, ...]:
@@ -31,72 +31,72 @@ class TestReplicas:
     def test_replicas_that_keep_the_same(self) -> None:
         history = HandMade()
         for broker in (1, 2, 3):
-            history.compacted(broker, *WHOLE, high_watermark=10)
+            history.compacted(broker, *RECORDS, high_watermark=10)
         assert_fine(history)
         assert check(history.entries).ok
 
     def test_a_lost_key(self) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE)
-        history.compacted(2, WHOLE[0], WHOLE[2])
+        history.compacted(1, *RECORDS)
+        history.compacted(2, RECORDS[0], RECORDS[2])
         anomaly = only(history, AnomalyName.REPLICAS_DIFFER)
         assert anomaly.entries == (0, 1)
         assert "key 'b'" in anomaly.description and "broker 2, __consumer_offsets-3 has nothing" in anomaly.description
 
     def test_a_stale_value(self) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE)
-        history.compacted(2, WHOLE[0], (3, "b", "old"), WHOLE[2])
+        history.compacted(1, *RECORDS)
+        history.compacted(2, RECORDS[0], (3, "b", "old"), RECORDS[2])
         assert "'2' at 5" in only(history, AnomalyName.REPLICAS_DIFFER).description
 
     def test_the_same_value_at_another_offset(self) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE)
-        history.compacted(2, WHOLE[0], (6, "b", "2"), WHOLE[2])
+        history.compacted(1, *RECORDS)
+        history.compacted(2, RECORDS[0], (6, "b", "2"), RECORDS[2])
         only(history, AnomalyName.REPLICAS_DIFFER)
 
     def test_another_value_at_the_same_offset(self) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE)
-        history.compacted(2, WHOLE[0], (5, "b", "!"), WHOLE[2])
+        history.compacted(1, *RECORDS)
+        history.compacted(2, RECORDS[0], (5, "b", "!"), RECORDS[2])
         only(history, AnomalyName.REPLICAS_DIFFER)
 
     def test_a_key_that_only_the_shorter_log_has(self) -> None:
         history = HandMade()
-        history.compacted(1, WHOLE[0], WHOLE[2])
-        history.compacted(2, *WHOLE[:2], end=9)
+        history.compacted(1, RECORDS[0], RECORDS[2])
+        history.compacted(2, *RECORDS[:2], end=9)
         only(history, AnomalyName.REPLICAS_DIFFER)
 
     def test_a_tombstone_may_be_gone(self) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE, (11, "d", None), (12, "e", "5"))
-        history.compacted(2, *WHOLE, (12, "e", "5"))
+        history.compacted(1, *RECORDS, (11, "d", None), (12, "e", "5"))
+        history.compacted(2, *RECORDS, (12, "e", "5"))
         assert_fine(history)
 
     def test_a_key_that_came_back_when_its_tombstone_had_gone(self) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE, (11, "a", None), (12, "e", "5"))
-        history.compacted(2, *WHOLE, (12, "e", "5"))
+        history.compacted(1, *RECORDS, (11, "a", None), (12, "e", "5"))
+        history.compacted(2, *RECORDS, (12, "e", "5"))
         assert "tombstone at 11" in only(history, AnomalyName.REPLICAS_DIFFER).description
 
     @pytest.mark.parametrize("value", ["late", None])
     def test_what_was_written_past_the_end_of_another_is_not_compared(self, value: str | None) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE, high_watermark=10)
-        history.compacted(2, WHOLE[0], WHOLE[2], (10, "b", value), high_watermark=10)
+        history.compacted(1, *RECORDS, high_watermark=10)
+        history.compacted(2, RECORDS[0], RECORDS[2], (10, "b", value), high_watermark=10)
         assert_fine(history)
 
     def test_a_replica_that_ends_before_the_high_watermark(self) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE, high_watermark=10)
-        history.compacted(2, *WHOLE[:2], high_watermark=10)
+        history.compacted(1, *RECORDS, high_watermark=10)
+        history.compacted(2, *RECORDS[:2], high_watermark=10)
         anomaly = only(history, AnomalyName.REPLICAS_DIFFER)
         assert anomaly.entries == (1,)
         assert "ends at 6, and all before 10" in anomaly.description
 
     def test_one_replica_is_compared_with_none(self) -> None:
         history = HandMade()
-        history.compacted(1, *WHOLE)
+        history.compacted(1, *RECORDS)
         assert check(history.entries).unchecked == ("replicas of __consumer_offsets-3 were not compared: there is one",)
 
 
@@ -107,7 +107,7 @@ class TestCommittedOffsets:
         history.commit(1, 4, outcome="unknown")
         history.final_committed(reported)
         for broker in (1, 2):
-            history.compacted(broker, *WHOLE, committed=logged)
+            history.compacted(broker, *RECORDS, committed=logged)
         return history
 
     def test_the_reported_offset_is_in_the_log(self) -> None:
@@ -130,7 +130,7 @@ class TestCommittedOffsets:
 
     def test_one_replica_lacks_it(self) -> None:
         history = self.committed(4, (0, 4))
-        history.compacted(3, *WHOLE)
+        history.compacted(3, *RECORDS)
         assert only(history, AnomalyName.COMMITTED_DIFFERS).entries == (2, 5)
 
     def test_the_offset_reported_at_the_end_must_be_the_committed_one(self) -> None:
@@ -139,19 +139,19 @@ class TestCommittedOffsets:
         history.commit(1, 0)
         history.final_committed(None)
         for broker in (1, 2):
-            history.compacted(broker, *WHOLE)
+            history.compacted(broker, *RECORDS)
         only(history, AnomalyName.LOST_COMMIT)
 
     def test_a_group_that_was_not_asked_for(self) -> None:
         history = HandMade()
         for broker in (1, 2):
-            history.compacted(broker, *WHOLE, committed=[(0, 4)])
+            history.compacted(broker, *RECORDS, committed=[(0, 4)])
         assert check(history.entries).unchecked == ("the offsets of groups g were not asked for at the end",)
 
     def test_no_replica_was_read(self) -> None:
         history = HandMade()
         history.final_committed(None)
-        assert check(history.entries).unchecked == ("no replica tells what groups had committed at the end",)
+        assert check(history.entries).unchecked == ("no replica shows what groups had committed at the end",)
 
 
 class TestLogs:
@@ -216,8 +216,8 @@ class TestRecordsOfOffsets:
     @staticmethod
     def record(offset: int, topic: bytes = b"orders", value: bytes | None = b"") -> KeyedRecord:
         key = struct.pack(">hh1sh6si", 1, 1, b"g", len(topic), topic, 1)
-        whole = struct.pack(">hqi", 3, offset, -1) if value == b"" else value
-        return KeyedRecord(9, key.hex(), None if whole is None else whole.hex())
+        encoded = struct.pack(">hqi", 3, offset, -1) if value == b"" else value
+        return KeyedRecord(9, key.hex(), None if encoded is None else encoded.hex())
 
     def test_group_partition_and_offset(self) -> None:
         assert committed_offsets([self.record(70)], NUMBERS) == (CommittedOffset("g", 5, 70),)

@@ -1,4 +1,4 @@
-"""Anomalies of a consumer's way through a partition, in histories by hand, and what comes near them."""
+"""For each anomaly of a consumer's position, a handwritten history that shows only it, and similar valid histories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file of a history: what was written is read again, and what is damaged is told."""
+"""The file of a history: what was written is read again, and damage is reported."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from campaigns.history.history import (
 )
 from campaigns.history.model import ModelCampaign
 
-WHOLE: list[Entry] = [
+ENTRIES: list[Entry] = [
     Operation(
         3, "kafka-python", "send", 5, 9, "unknown",
         sends=(Sent(0, 7, "ok", 3, 8), Sent(1, 8, "unknown"), Sent(1, 9, "failed")), error="KafkaTimeoutError: gave up",
@@ -60,38 +60,38 @@ def _write(path: Path, entries: list[Entry], facts: dict[str, str] | None = None
 
 
 def test_what_is_written_is_read_again(tmp_path: Path) -> None:
-    history = HistoryFile(_write(tmp_path / "h.jsonl", WHOLE, {"seed": "17"}))
-    assert list(history) == WHOLE
-    assert list(history) == WHOLE, "it can be read once more"
+    history = HistoryFile(_write(tmp_path / "h.jsonl", ENTRIES, {"seed": "17"}))
+    assert list(history) == ENTRIES
+    assert list(history) == ENTRIES, "it can be read once more"
     assert history.facts == {"seed": "17"}
 
 
-def test_a_whole_campaign_is_read_again(tmp_path: Path) -> None:
+def test_a_content_campaign_is_read_again(tmp_path: Path) -> None:
     entries = ModelCampaign(Random(3)).run(200)
     assert list(HistoryFile(_write(tmp_path / "h.jsonl", entries))) == entries
 
 
 def test_a_line_is_in_the_file_when_append_returns(tmp_path: Path) -> None:
     with HistoryWriter(tmp_path / "h.jsonl") as writer:
-        for count, entry in enumerate(WHOLE, start=1):
+        for count, entry in enumerate(ENTRIES, start=1):
             writer.append(entry)
-            assert list(HistoryFile(tmp_path / "h.jsonl")) == WHOLE[:count]
+            assert list(HistoryFile(tmp_path / "h.jsonl")) == ENTRIES[:count]
 
 
 def test_a_line_that_a_crash_cut_short_is_passed_over(tmp_path: Path) -> None:
-    path = _write(tmp_path / "h.jsonl", WHOLE)
-    whole = path.read_bytes()
-    begin = len(whole) - len(to_line(WHOLE[-1]))
-    for end in (begin, begin + 1, len(whole) - 1):
-        path.write_bytes(whole[:end])
-        assert list(HistoryFile(path)) == WHOLE[:-1]
+    path = _write(tmp_path / "h.jsonl", ENTRIES)
+    content = path.read_bytes()
+    begin = len(content) - len(to_line(ENTRIES[-1]))
+    for end in (begin, begin + 1, len(content) - 1):
+        path.write_bytes(content[:end])
+        assert list(HistoryFile(path)) == ENTRIES[:-1]
 
 
 def test_a_history_is_not_written_over_another(tmp_path: Path) -> None:
-    path = _write(tmp_path / "h.jsonl", WHOLE)
+    path = _write(tmp_path / "h.jsonl", ENTRIES)
     with pytest.raises(FileExistsError):
         HistoryWriter(path)
-    assert list(HistoryFile(path)) == WHOLE
+    assert list(HistoryFile(path)) == ENTRIES
 
 
 @pytest.mark.parametrize("text", ["", "\n", "hello\n", "[]\n", '{"format":"another"}\n'])
@@ -108,7 +108,7 @@ def test_another_version_is_not_read(tmp_path: Path) -> None:
 
 
 def test_a_damaged_line_is_reported_with_its_number(tmp_path: Path) -> None:
-    path = _write(tmp_path / "h.jsonl", WHOLE)
+    path = _write(tmp_path / "h.jsonl", ENTRIES)
     lines = path.read_text().splitlines(keepends=True)
     lines[2] = lines[2].replace("[", "", 1)
     path.write_text("".join(lines))
@@ -133,7 +133,7 @@ def test_a_damaged_line_is_reported_with_its_number(tmp_path: Path) -> None:
 )
 def test_what_is_no_operation_is_refused(damage: dict[str, object]) -> None:
     with pytest.raises(HistoryError, match="no entry"):
-        from_line(json.dumps(json.loads(to_line(WHOLE[0])) | damage))
+        from_line(json.dumps(json.loads(to_line(ENTRIES[0])) | damage))
 
 
 @pytest.mark.parametrize(
@@ -148,4 +148,4 @@ def test_the_end_of_a_fault_replaces_its_beginning() -> None:
     begun = Fault("kill", "broker 2", 3)
     over = Fault("kill", "broker 2", 3, 9, "was away 6 ns")
     other = Fault("pause", "broker 2", 1, 2)
-    assert faults_of([begun, WHOLE[0], other, over]) == [other, over]
+    assert faults_of([begun, ENTRIES[0], other, over]) == [other, over]

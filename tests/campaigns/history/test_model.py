@@ -1,4 +1,4 @@
-"""Histories at random: what a correct log gives is fine, and what was spoilt in it is found by its name."""
+"""Random histories of a correct log pass, and each anomaly that is planted in them is found."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_what_is_spoilt_is_found(mutation: Mutation, seed: int, steps: int) -> N
 
 
 def test_each_spoils_most_histories() -> None:
-    """So that the test above says something."""
+    """Otherwise the test of valid histories would prove little."""
     spoilt: Counter[Mutation] = Counter()
     for seed in range(20):
         history = _history(seed, 200, 2, 3)
@@ -49,8 +49,8 @@ def test_each_spoils_most_histories() -> None:
 
 
 def test_every_anomaly_is_spoilt_for() -> None:
-    internal = AnomalyName.INTERNAL_NONMONOTONIC_SEND  # by hand in test_history_checker.py
-    committed = AnomalyName.COMMITTED_DIFFERS  # by hand in test_history_compacted.py
+    internal = AnomalyName.INTERNAL_NONMONOTONIC_SEND  # by hand in test_checker.py
+    committed = AnomalyName.COMMITTED_DIFFERS  # by hand in test_compacted.py
     transactions = {  # by hand in test_transactions.py
         AnomalyName.TORN_TRANSACTION,
         AnomalyName.OFFSETS_APART,

@@ -1,4 +1,4 @@
-"""The figures of a campaign, in histories by hand whose figures are plain to see."""
+"""The statistics of small handwritten histories."""
 
 from __future__ import annotations
 

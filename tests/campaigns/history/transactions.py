@@ -70,7 +70,7 @@ class Transactions:
             yield transaction
 
     def conclude(self) -> tuple[str, ...]:
-        """Adds what is wrong. Returns descriptions of what could not be checked."""
+        """Adds the anomalies. Returns descriptions of what could not be checked."""
         if not self._asked and not self._readers:
             return ()
         unchecked = []
@@ -118,7 +118,7 @@ class Transactions:
             self._differs(reader, last, partition, place)
 
     def _differs(self, reader: _Reader, last: _Reader, partition: int, place: int) -> None:
-        """`place`: of the first copies that are not the same."""
+        """Reports a difference between two readers. `place` is the index of the first copies that differ."""
         got, wanted = reader.copies.get(partition, []), last.copies.get(partition, [])
         mine = got[place] if place < len(got) else None
         its = wanted[place] if place < len(wanted) else None
@@ -148,7 +148,7 @@ class Transactions:
             self._judge_offsets(group, copied)
 
     def _judge_transaction(self, name: str, copies: Sequence[Copy]) -> None:
-        """All or nothing."""
+        """Checks that either all records of the transaction were read, or none."""
         number, transaction = self._asked.get(name, (None, None))
         if transaction is None or transaction.outcome == "failed":
             if copies:
@@ -233,7 +233,7 @@ class Transactions:
         sources: Iterable[tuple[int, int]],
         description: str,
     ) -> None:
-        """An anomaly of a transaction. No other is found in the records that it was to copy."""
+        """Reports an anomaly of a transaction, and excludes its records from all further checks."""
         group = group_of(transaction)
         self._blamed.update(_source(copy) for copy in copies)
         self._blamed.update((group, *source) for source in sources)
@@ -270,7 +270,7 @@ def _said(copy: Copy | None) -> str:
 
 
 def _listed(copies: Sequence[Copy], shown_max: int = 4) -> str:
-    """The first ones, by partition and offset."""
+    """Lists the first copies, by partition and offset."""
     words = [
         f"partition {copy.partition} at {copy.offset} ({copy.transaction} from {copy.source_partition} at "
         f"{copy.source_offset})"

@@ -22,7 +22,7 @@ _FENCED: Final = frozenset({"_FENCED", "PRODUCER_FENCED", "INVALID_PRODUCER_EPOC
 
 
 def copy(copying: Copying) -> None:
-    """Until the program is to stop, or the producer has failed for good."""
+    """Copies until the program must stop, or the producer has failed for good."""
     producer = Producer(
         {
             **_common(copying),

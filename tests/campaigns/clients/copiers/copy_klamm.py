@@ -19,7 +19,7 @@ class _Abort(Exception):
 
 
 def copy(copying: Copying) -> None:
-    """Until the program is to stop, or another copier has taken over."""
+    """Copies until the program must stop, or another copier has taken over."""
     settings = copying.settings
     common = {
         **settings.connection,
