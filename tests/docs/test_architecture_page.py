@@ -24,7 +24,7 @@ def test_the_files_are_there(page: Path) -> None:
 
 
 def test_the_functions_are_there() -> None:
-    text = PAGES[0].read_text() + PAGES[2].read_text()
+    text = PAGES[0].read_text()
     full = {Path(path).name: path for path in _PATH.findall(text)}  # later mentions leave out the folder
     named = [
         (full.get(file, file), name.split(".")[-1])
@@ -35,3 +35,11 @@ def test_the_functions_are_there() -> None:
     assert len(named) > 20
     missing = {(file, name) for file, name in named if f"def {name}(" not in (ROOT / file).read_text()}
     assert missing == set()
+
+
+def test_the_source_map_has_a_row_for_each_folder_and_names_files_in_it() -> None:
+    rows = dict(re.findall(r"^\| `(\S+)/` \|.*\|(.*)\|$", PAGES[2].read_text(), re.MULTILINE))
+    inner = (init.parent for package in PACKAGES for init in (ROOT / package).glob("*/__init__.py"))
+    assert set(rows) == {*PACKAGES, *(folder.relative_to(ROOT).as_posix() for folder in inner)}
+    named = [ROOT / folder / name for folder, cell in rows.items() for name in re.findall(r"`(\S+)`", cell)]
+    assert [path for path in named if not path.exists()] == []
