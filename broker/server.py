@@ -182,7 +182,7 @@ class BrokerServer:
         self._build_components(certificates)
         self._grpc.bind(self.components, certificates)
         await self._join_cluster()
-        self._workers.let_register(self.components.image())
+        self._workers.let_register()
         await self._serve()
         await self._workers.wait_until_serving()
         await self._await_brokers(int(os.environ.get(AWAITED_BROKERS_VARIABLE, 0)))
@@ -412,7 +412,7 @@ class BrokerServer:
                 )
         components.replica_manager.partitions.set_aside_strays(components.metadata.image)
         # The operator may stop the broker as soon as it is ready, and start it again without --log-dir-lost.
-        while components.replica_manager.partitions.absent.are_being_reported_lost(components.metadata.image):
+        while components.replica_manager.partitions.absent.are_being_reported_lost():
             await components.metadata.wait_for(components.metadata.image.end_offset + 1, _LOOK_AGAIN_MS)
         await self._publish_file_settings()
 

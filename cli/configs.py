@@ -27,9 +27,6 @@ commands = command_group()
 Broker = Annotated[int | None, typer.Option("--broker", metavar="ID", help="The settings of one broker.")]
 Group = Annotated[str | None, typer.Option("--group", metavar="GROUP", help="The settings of one group.")]
 Loggers = Annotated[int | None, typer.Option("--loggers", metavar="ID", help="The log levels of one broker.")]
-ClientMetrics = Annotated[
-    str | None, typer.Option("--client-metrics", metavar="NAME", help="A subscription to the metrics of clients.")
-]
 
 
 class _Target(NamedTuple):
@@ -42,19 +39,18 @@ class _Target(NamedTuple):
 _CLUSTER: Final = _Target(ConfigResourceType.BROKER, "", "CLUSTER", "the cluster-wide defaults")
 
 
-def _target(broker: int | None, group: str | None, loggers: int | None, client_metrics: str | None) -> _Target:
+def _target(broker: int | None, group: str | None, loggers: int | None) -> _Target:
     named = [
         _Target(resource_type, str(name), source, words)
         for resource_type, name, source, words in (
             (ConfigResourceType.BROKER, broker, "BROKER", f"the settings of broker {broker}"),
             (ConfigResourceType.GROUP, group, "GROUP", f"the settings of the group {group}"),
             (ConfigResourceType.BROKER_LOGGER, loggers, "LOGGER", f"the log levels of broker {loggers}"),
-            (ConfigResourceType.CLIENT_METRICS, client_metrics, "CLIENT_METRICS", f"the subscription {client_metrics}"),
         )
         if name is not None
     ]
     if len(named) > 1:
-        raise typer.BadParameter("use only one of --broker, --group, --loggers and --client-metrics")
+        raise typer.BadParameter("use only one of --broker, --group and --loggers")
     return named[0] if named else _CLUSTER
 
 
@@ -65,12 +61,11 @@ def describe_configs(
     broker: Broker = None,
     group: Group = None,
     loggers: Loggers = None,
-    client_metrics: ClientMetrics = None,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
     """Show what was changed for the cluster, a broker or a group."""
-    target = _target(broker, group, loggers, client_metrics)
+    target = _target(broker, group, loggers)
     resource = ConfigResource(target.resource_type, target.name)
     with connected_admin(bootstrap_servers) as admin:
         described = admin.describe_configs([resource])[resource]
@@ -115,7 +110,6 @@ def alter_configs(
     broker: Broker = None,
     group: Group = None,
     loggers: Loggers = None,
-    client_metrics: ClientMetrics = None,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
     """Change settings of the cluster, a broker or a group. They apply at once.
@@ -123,7 +117,7 @@ def alter_configs(
     Cluster-wide defaults have the names of broker settings, and count for every broker and topic that has no value of
     its own. To change a single topic, use `klamm topics alter`.
     """
-    target = _target(broker, group, loggers, client_metrics)
+    target = _target(broker, group, loggers)
     pairs = [*({} if file is None else _read_settings(file)).items(), *parse_pairs(settings or [], "SETTING=VALUE")]
     changes: dict[str, str | None] = {**plain_settings(pairs, "SETTING=VALUE"), **dict.fromkeys(delete_config or [])}
     if not changes:
@@ -147,13 +141,13 @@ def _read_settings(file: Path) -> dict[str, str]:
 @commands.command("list")
 @client_errors()
 def list_configured(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
-    """List groups with settings, and subscriptions to client metrics."""
+    """List the groups that have settings of their own."""
     with connected_admin(bootstrap_servers) as admin:
-        resources = admin.list_config_resources([ConfigResourceType.GROUP, ConfigResourceType.CLIENT_METRICS])
-    rows = [(each.resource_type.name.lower().replace("_", "-"), each.name) for each in resources]
+        resources = admin.list_config_resources([ConfigResourceType.GROUP])
+    rows = [(each.resource_type.name.lower(), each.name) for each in resources]
     if as_json:
         print_json([{"type": kind, "name": name} for kind, name in rows])
     elif rows:
         print_table(("type", "name"), rows)
     else:
-        say("No group has settings of its own, and there is no subscription to client metrics.")
+        say("No group has settings of its own.")

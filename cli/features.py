@@ -7,7 +7,6 @@ from typing import Annotated
 import typer
 
 from ..client.structs import UpgradeType
-from ..proto.group_features import group_feature_levels
 from .commands import command_group
 from .terminal.output import BootstrapServers, Json, client_errors, connected_admin, print_json, print_table, say
 
@@ -17,13 +16,11 @@ commands = command_group()
 @commands.command("describe")
 @client_errors()
 def describe(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
-    """Show the level of each feature, and the newest one."""
+    """Show the level of metadata.version, and the newest one."""
     with connected_admin(bootstrap_servers) as admin:
         cluster = admin.describe_cluster()
     now, newest = cluster.metadata_version, cluster.metadata_version_max
-    columns, of_newest = ("feature", "finalized", "newest"), group_feature_levels(newest)
-    rows = [("metadata.version", now, newest)]
-    rows += [(name, level, of_newest[name]) for name, level in group_feature_levels(now).items()]
+    columns, rows = ("feature", "finalized", "newest"), [("metadata.version", now, newest)]
     if as_json:
         print_json([dict(zip(columns, row, strict=True)) for row in rows])
         return
@@ -64,8 +61,8 @@ def downgrade(
 ) -> None:
     """Lower the version of the metadata, if nothing is lost.
 
-    As with kafka-features, that is possible only between versions with the same format of the metadata. So far, each
-    version has changed it, so the controllers refuse.
+    As with kafka-features, that is possible only between versions with the same format of the metadata. So far there
+    are no such versions, so the controllers refuse.
     """
     kind = UpgradeType.UNSAFE_DOWNGRADE if unsafe else UpgradeType.SAFE_DOWNGRADE
     with connected_admin(bootstrap_servers) as admin:

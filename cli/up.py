@@ -266,13 +266,6 @@ def existing_cluster(folder: Path, options: UpOptions) -> StandingCluster:
     :raises typer.BadParameter: it does not match the options
     """
     cluster = StandingCluster.load(folder)
-    is_down = set(cluster.states().values()) == {ProcessState.DOWN}
-    if not cluster.layout.kafka_bootstrap_servers and is_down:
-        cluster = cluster.with_kafka_ports(options.kafka_port)
-    if not cluster.layout.http_ports and is_down:
-        cluster = cluster.with_metrics()
-    if not cluster.layout.network.is_closed and is_down:
-        cluster = cluster.with_sockets()
     layout = cluster.layout
     requested_and_actual = (
         ("brokers", options.brokers, len(layout.brokers)),

@@ -128,7 +128,6 @@ class ConfigResourceType(IntEnum):
     TOPIC = 2
     BROKER = 4
     BROKER_LOGGER = 8
-    CLIENT_METRICS = 16
     GROUP = 32
 
 
@@ -142,8 +141,9 @@ class UpgradeType(IntEnum):
 
 @dataclass(frozen=True, slots=True, init=False)
 class ConfigResource:
-    """What has a configuration: a topic, a broker ("" for all), a broker's loggers, a group, or a subscription to
-    client metrics. A value of None in `configs` resets a key to its default.
+    """What has a configuration: a topic, a broker ("" for all), a broker's loggers, or a group.
+
+    A value of None in `configs` resets a key to its default.
 
     When reading, the keys of `configs` select the entries to return. If there are none, all are returned.
     """
@@ -173,7 +173,7 @@ class ConfigEntry(NamedTuple):
 
     name: str
     value: str
-    source: str  # "TOPIC", "BROKER", "CLUSTER", "STATIC", "DEFAULT", "LOGGER", "CLIENT_METRICS", "GROUP"
+    source: str  # "TOPIC", "BROKER", "CLUSTER", "STATIC", "DEFAULT", "LOGGER", "GROUP"
     read_only: bool
     documentation: str
     type: str
@@ -222,7 +222,7 @@ class PartitionInfo(NamedTuple):
     adding_replicas: tuple[int, ...]
     removing_replicas: tuple[int, ...]
     eligible_leader_replicas: tuple[int, ...]
-    unclean_leader_epoch: int | None = None  # of the newest unclean election; -1: there was none; None: not known
+    unclean_leader_epoch: int = -1  # of the newest unclean election; -1: there was none
 
 
 class TopicInfo(NamedTuple):
@@ -378,7 +378,7 @@ class ClusterInfo(NamedTuple):
     brokers: tuple[BrokerInfo, ...]
     quorum: QuorumInfo | None
     metadata_end_offset: int
-    metadata_version: int = 0  # the finalized level; 0: the broker has an older version, which does not tell
+    metadata_version: int = 0  # the finalized level of metadata.version
     metadata_version_max: int = 0  # the newest level that this broker knows
     problems: ProblemList = ProblemList()  # empty for a user who may not describe the cluster
     is_test_cluster: bool = False  # its brokers were started with --testing

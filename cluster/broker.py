@@ -4,23 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Final
 
 from ..proto import metadata_pb2
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerEpoch, BrokerId
-
-TRANSACTION_VERSION: Final = 2
-"""The level of Kafka's feature transaction.version that this version of Klamm serves (KIP-890)."""
-
-METADATA_VERSION: Final = 4
-"""Which metadata records this version of Klamm understands. 1: access control, users and quotas. 2: workers.
-3: elections that compare logs. 4: share groups and streams groups."""
-KNOWS_SHARE_GROUPS: Final = 4
-"""A coordinator below this would skip the records of such groups, and give their ids to other groups."""
-REPORTS_LOGS: Final = 3
-"""A broker below this does not describe its logs to the controllers (rule 37)."""
-KNOWS_WORKERS: Final = 2
-"""A leader below this would count two workers of one broker as two replicas, unlike the controllers (rule 30)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +32,7 @@ class BrokerRegistration:
     fenced: bool
     in_controlled_shutdown: bool
     log_dir_id: bytes
-    transaction_version: int = 0  # the highest level of transaction.version it serves; 0: it knows no transactions
-    metadata_version: int = 0  # which records it understands; see METADATA_VERSION
+    metadata_version: int = 0  # the newest level of metadata.version that it supports
     in_maintenance: bool = False  # leads nothing that another replica in sync can lead
     worker_of: BrokerId | None = None  # the broker that has started this one, on its own machine
 
@@ -82,7 +67,6 @@ class BrokerRegistration:
             fenced=record.fenced,
             in_controlled_shutdown=record.in_controlled_shutdown,
             log_dir_id=record.log_dir_id,
-            transaction_version=record.transaction_version,
             metadata_version=record.metadata_version,
             in_maintenance=record.in_maintenance,
             worker_of=BrokerId(record.worker_of) if record.HasField("worker_of") else None,
@@ -103,7 +87,6 @@ class BrokerRegistration:
                 fenced=self.fenced,
                 in_controlled_shutdown=self.in_controlled_shutdown,
                 log_dir_id=self.log_dir_id,
-                transaction_version=self.transaction_version,
                 metadata_version=self.metadata_version,
                 in_maintenance=self.in_maintenance,
                 worker_of=self.worker_of,

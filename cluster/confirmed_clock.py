@@ -91,11 +91,6 @@ class ConfirmedClock:
         elif verdict.HasField("majority_wall_ms") and made_ms is not None:
             self._confirm(verdict.majority_wall_ms - made_ms)
 
-    def answered_without_verdict(self) -> None:
-        """The active controller is of a version that compares no clocks. Retention must not wait for its upgrade."""
-        self._look()
-        self._confirm(self._base_ms)
-
     def _confirm(self, majority_base_ms: int) -> None:
         self._majority_base_ms, self._is_split = majority_base_ms, False
         self._confirmed_until_ms = self.monotonic_ms() + CONFIRMATION_MS

@@ -29,8 +29,7 @@ from ..proto.metadata_pb2 import (
     ScramCredentialRecord,
 )
 from ..proto.security_pb2 import ClientQuota
-from .broker import KNOWS_WORKERS, BrokerRegistration, Endpoint
-from .features import KAFKA_4_4_LEVEL
+from .broker import BrokerRegistration, Endpoint
 from .invariant import InvariantError, invariant
 from .partition import FIRST_LEADER_EPOCH, LeaderRecoveryState, PartitionImage
 from .records import (
@@ -95,7 +94,7 @@ class MetadataImage:
     partition_count: int  # over all topics
     first_leader_epoch: LeaderEpoch = FIRST_LEADER_EPOCH  # of new partitions; above all leader epochs of deleted topics
     secret: bytes = b""  # 32 random bytes that only the nodes know; empty in a cluster that has none yet
-    metadata_version: int = 0  # the finalized level of metadata.version; 0: one of which brokers are not told
+    metadata_version: int = 0  # the finalized level of metadata.version; 0 before the first record
     access_rules: AccessRules = field(default_factory=AccessRules)
     scram_credentials: Mapping[ScramKey, ScramCredential] = field(default_factory=dict)
     quotas: Quotas = field(default_factory=dict)
@@ -190,27 +189,9 @@ class MetadataImage:
         return {each.broker_id: each.worker_of for each in self.brokers.values() if each.worker_of is not None}
 
     @property
-    def unaware_of_workers(self) -> list[BrokerId]:
-        """The registered brokers whose version of Klamm is too old for a cluster with workers."""
-        return sorted(each.broker_id for each in self.brokers.values() if each.metadata_version < KNOWS_WORKERS)
-
-    @property
     def node_count(self) -> int:
         """The number of registered brokers, each counted once with all its workers. No partition has more replicas."""
         return len({broker.node_id for broker in self.brokers.values()})
-
-    @property
-    def transaction_version(self) -> int:
-        """The level of Kafka's feature transaction.version that every registered broker serves.
-
-        0 means that there are no transactions: a broker of an older version could not end them in its partitions.
-        """
-        return min((broker.transaction_version for broker in self.brokers.values()), default=0)
-
-    @property
-    def has_security(self) -> bool:
-        """True if there are records that a broker with metadata version 0 does not understand."""
-        return bool(self.access_rules.entries or self.scram_credentials or self.quotas)
 
     def cluster_config(self) -> Mapping[str, str]:
         """The cluster-wide dynamic defaults, under broker-level names."""
@@ -236,11 +217,9 @@ class MetadataImage:
         With `broker_id`, the dynamic settings of that broker take precedence over the cluster-wide ones.
         """
         defaults = self.cluster_config() if broker_id is None else self.broker_config(broker_id)
-        config = TopicConfig.resolve(
+        return TopicConfig.resolve(
             self.topic_overrides(name), {**(static_defaults or {}), **self.file_settings(), **defaults}
         )
-        # The controllers refuse large limits until then, but they do not know what a broker's file has.
-        return config if self.metadata_version >= KAFKA_4_4_LEVEL else config.without_large_batches()
 
     def broker_config(self, broker_id: BrokerId) -> Mapping[str, str]:
         """Returns the dynamic settings of one broker: its own, and the cluster-wide ones that it does not override."""

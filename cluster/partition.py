@@ -73,8 +73,7 @@ class PartitionImage:
     first_leader_epoch: LeaderEpoch = FIRST_LEADER_EPOCH  # that of its creation
     unclean_leader_epoch: LeaderEpoch = NO_LEADER_EPOCH
     """The newest leader epoch that began with an unclean election that somebody asked for, by the command or with
-    unclean.leader.election.enable. Committed records of older epochs may be given up. Kept from metadata.version 28 on.
-    """
+    unclean.leader.election.enable. Committed records of older epochs may be given up."""
     uncompared_replicas: tuple[BrokerId, ...] = ()
     """They were absent when a leader was elected by comparing logs, and were not in the ISR since. Their records may be
     committed although their high watermarks, which are stored only now and then, do not say so."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final
@@ -29,12 +29,11 @@ from .config_key import (
     choice,
     cleanup_policy,
     fixed_key,
-    integer,
     number_key,
     ratio,
     throttled_replicas,
 )
-from .topic_tuning import TUNING_KEYS, WITHOUT_EFFECT, with_defaults_only
+from .topic_tuning import TUNING_KEYS, WITHOUT_EFFECT
 
 PARTITIONS_PER_TOPIC_MAX: Final = 10_000
 PARTITIONS_TOTAL_MAX: Final = 200_000
@@ -405,16 +404,6 @@ class TopicConfig:
         )
         return RECORD_BATCH_BYTES_MAX if asks_for_more else DECOMPRESSED_BYTES_MAX
 
-    def without_large_batches(self) -> TopicConfig:
-        """The settings for a cluster that may have brokers of older versions, which could not copy or compact those."""
-        if self.decompressed_batch_bytes_max == DECOMPRESSED_BYTES_MAX:
-            return self
-        return replace(
-            self,
-            max_message_bytes=min(self.max_message_bytes, USUAL_BATCH_BYTES_MAX),
-            max_decompressed_message_bytes=min(self.max_decompressed_message_bytes, DECOMPRESSED_BYTES_MAX),
-        )
-
     def effective_min_insync_replicas(self, replication_factor: int) -> int:
         """min.insync.replicas for a partition with this many replicas; never more than there are, as in Kafka."""
         if self.min_insync_replicas is None:
@@ -435,16 +424,6 @@ def _resolved(key: ConfigKey, overrides: Mapping[str, str], cluster_defaults: Ma
         if text is not None and key.check(text) is None:
             return key.parse(text)
     return None
-
-
-def before_kafka_4_4(keys: Mapping[str, ConfigKey]) -> dict[str, ConfigKey]:
-    """The keys of topics, or those of the cluster, as controllers knew them before metadata.version 33."""
-    return {
-        name: replace(key, parse=integer(0, USUAL_BATCH_BYTES_MAX))
-        if name in ("max.message.bytes", "message.max.bytes")
-        else key
-        for name, key in with_defaults_only(keys).items()
-    }
 
 
 def default_replication_factor(broker_count: int) -> int:

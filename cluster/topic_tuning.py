@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from .config_key import LONG_MAX, ConfigKey, ConfigValue, boolean, fixed_key, integer
+from .config_key import LONG_MAX, ConfigKey, ConfigValue, boolean, integer
 
 _LEVELS: Final = "a leader that compresses batches uses the codec's default level"
 _LOCAL: Final = "Klamm has no tiered storage"
@@ -35,19 +35,3 @@ WITHOUT_EFFECT: Final[Mapping[str, str]] = {
     each: reason for name, _, _, _, synonym, reason in _KEYS for each in (name, synonym) if each
 }
 """The reason for each of them, by its name for topics and by that for brokers."""
-_NEW_IN_KAFKA_4_4: Final = (
-    "errors.deadletterqueue.",
-    "log.remote.copy.lag.",
-    "max.decompressed.",
-    "remote.copy.lag.",
-    "replica.alter.log.dirs.",
-)
-
-
-def with_defaults_only(keys: Mapping[str, ConfigKey]) -> dict[str, ConfigKey]:
-    """The keys as controllers knew them before metadata.version 33: those without effect took no other value."""
-    return {
-        name: fixed_key(name, key.type, str(key.default), key.broker_synonym, "") if name in WITHOUT_EFFECT else key
-        for name, key in keys.items()
-        if not name.startswith(_NEW_IN_KAFKA_4_4)
-    }

@@ -20,7 +20,7 @@ from time import perf_counter
 from typing import Final, Protocol
 
 from ..cluster.clock import Clock
-from ..cluster.features import CONTROLLERS_CHANGEABLE_LEVEL
+from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
 from ..cluster.problems import Problems
 from ..cluster.records import CONTROLLER_FILE_NAME
@@ -41,8 +41,7 @@ from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerId, ControllerEpoch, NodeId
 from ..proto.metadata_pb2 import MetadataRecord
 from .change_audit import log_changes
-from .decisions import decision_version
-from .decisions.features import older_broker_problem, update_problem
+from .decisions.features import update_problem
 from .decisions.file_settings import file_records
 from .decisions.limits import ENTRIES_PER_COMMAND_MAX
 from .decisions.reassignment import is_target_damaged
@@ -183,9 +182,7 @@ class ActiveController:
             self._trail.denied(missing.question, self._clock.monotonic_ms())
             return self._refused(missing.error, missing.message)
         if kind == "update_features":
-            version_now = self._machine.state.decision_version
-            problem = update_problem(command.update_features, version_now, self._raft.decision_version_of_all)
-            problem = problem or older_broker_problem(command.update_features.metadata_version, self._machine.image)
+            problem = update_problem(command.update_features, self.image, self._raft.decision_version_of_all)
             if problem is not None:
                 return self._refused(ErrorCode.INVALID_UPDATE_VERSION, problem)
             if command.update_features.validate_only:
@@ -206,7 +203,7 @@ class ActiveController:
             response = self._refused(ErrorCode.THROTTLING_QUOTA_EXCEEDED, message)
         else:
             response = await self.propose(command, timeout_ms=timeout_ms)
-        if kind in ("update_features", "unregister_broker") and not response.error_code:
+        if kind == "unregister_broker" and not response.error_code:
             await self._publish_file_settings()
         pause_ms = charge.settle(response, self._clock.monotonic_ms())
         response.throttle_time_ms = charge.refused_ms if command.refuses_excess else pause_ms
@@ -256,12 +253,6 @@ class ActiveController:
 
     async def _change_voters(self, command: Command, timeout_ms: int) -> CommandResponse:
         """Adds or removes a controller. The response comes once that is committed."""
-        if self._machine.state.decision_version < decision_version.CONTROLLERS_CHANGEABLE:
-            return self._refused(
-                ErrorCode.UNSUPPORTED_VERSION,
-                f"the controllers can change once metadata.version is {CONTROLLERS_CHANGEABLE_LEVEL}; after all nodes "
-                "have the new version of Klamm, run `klamm features upgrade`",
-            )
         if getattr(command, str(command.WhichOneof("command"))).controller_id < 0:
             return self._refused(ErrorCode.INVALID_REQUEST, "the id of a controller is at least 0")
         change = _voter_change(command)
@@ -285,44 +276,27 @@ class ActiveController:
         command.decision_version = self._machine.state.decision_version
         kind = command.WhichOneof("command")
         if kind == "update_features":
-            command.decision_version = command.update_features.metadata_version - decision_version.LEVEL_OF_VERSION_0
+            command.decision_version = command.update_features.metadata_version
         elif kind == "create_topics":
-            self._stamp_topics(command)
+            for topic in command.create_topics.topics:
+                topic.topic_id = uuid.uuid4().bytes
         elif kind == "register_broker":
             register = command.register_broker
             register.previous_incarnation_alive = self._is_broker_alive(BrokerId(register.broker_id))
         elif kind == "elect_leaders":
             asked = command.elect_leaders
             asked.ClearField("best_logs")
-            if asked.election_type == ELECTION_UNCLEAN and command.decision_version >= decision_version.LOGS_COMPARED:
+            if asked.election_type == ELECTION_UNCLEAN:
                 asked.best_logs.CopyFrom(self._best_logs(asked))
         elif kind == "alter_partition_reassignments":
-            command.alter_partition_reassignments.keeps_last_copies = True
-            damaged = self._damaged_replicas() if command.decision_version >= decision_version.LOGS_COMPARED else ()
+            damaged = self._damaged_replicas()
             for entry in command.alter_partition_reassignments.partitions:
                 entry.is_target_damaged = is_target_damaged(self._machine.image, entry, damaged)
         elif kind == "alter_scram_credentials":
             command.alter_scram_credentials.proposed_secret = secrets.token_bytes(SECRET_BYTES)
 
-    def _stamp_topics(self, command: Command) -> None:
-        """The metadata lack this controller's file while metadata.version is too low, so its defaults are added."""
-        in_force = self._machine.image.cluster_defaults()
-        own = {name: text for name, text in self._file_settings.items() if name not in in_force}
-        for topic in command.create_topics.topics:
-            topic.topic_id = uuid.uuid4().bytes
-            if topic.assignments:
-                continue
-            if topic.num_partitions == NONE_ID:
-                topic.num_partitions = int(own.get("num.partitions", NONE_ID))
-            if topic.replication_factor == NONE_ID:
-                topic.replication_factor = int(own.get("default.replication.factor", NONE_ID))
-
     async def _publish_file_settings(self) -> None:
         """Brings the settings from files up to date: this controller's, and those of unregistered brokers."""
-        if self._machine.state.decision_version < decision_version.KAFKA_4_4:
-            if waiting := sorted(self._file_settings.keys() - {"num.partitions", "default.replication.factor"}):
-                logger.warning("%s in this controller's file: no effect before `klamm features upgrade`", waiting)
-            return
         own = ControllerFileCommand(settings=self._file_settings)
         while file_records(self.image, CONTROLLER_FILE_NAME, self._file_settings):
             response = await self.propose(Command(request_id=uuid.uuid4().bytes, controller_file=own))
@@ -338,7 +312,7 @@ class ActiveController:
             ),
         )
         if self._machine.image.controller_id is None:  # a new cluster begins with the newest version
-            command.decision_version = decision_version.CURRENT
+            command.decision_version = METADATA_VERSION
             if users := [user.to_message() for user in self._first_users()]:
                 command.become_controller.first_users.extend(users)
                 command.become_controller.proposed_secret = secrets.token_bytes(SECRET_BYTES)

@@ -208,7 +208,7 @@ def _silent(known: Mapping[NodeId, set[NodeId]]) -> list[NodeId]:
 
 
 def _participants(response: DescribeQuorumResponse, responses: Responses, node_id: NodeId) -> set[NodeId]:
-    """Returns who has taken part, according to one answer. An older version does not say, so it may be everybody."""
+    """Returns who has taken part, according to one answer. If it has data but names nobody, assume everybody."""
     if response.cluster_id and not response.participants:
         return {node_id, *responses}
     return {NodeId(participant) for participant in response.participants}

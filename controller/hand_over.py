@@ -17,7 +17,7 @@ from .state_machine import MetadataStateMachine
 
 _RETRY_S: Final = 0.5
 """The first pause between two attempts; it doubles each time. There may have been no live transferee, or it may have
-failed, or be of an older version. The pauses keep failing transfers from holding up all commands.
+failed. The pauses keep failing transfers from holding up all commands.
 """
 _RETRY_S_MAX: Final = 60.0
 

@@ -3,7 +3,7 @@
 Brokers' heartbeats and Raft's messages carry stamps, so the active controller knows every clock. Each node has one
 vote, this one too: a broker and a controller with the same id share theirs, and workers have none. The majority is that
 of all controllers that vote and all brokers that are alive, also of those that were not measured yet. Otherwise a new
-active controller would at first be a majority by itself. Nodes of a version that sends no stamps are not counted.
+active controller would at first be a majority by itself.
 """
 
 from __future__ import annotations
@@ -41,11 +41,10 @@ class Node(NamedTuple):
 
 
 class _Peer:
-    __slots__ = ("base_ms", "exchange", "heard_ms", "measured_ms", "sends_stamps")
+    __slots__ = ("base_ms", "exchange", "heard_ms", "measured_ms")
 
     def __init__(self, clock: Clock) -> None:
         self.exchange = ClockExchange(clock)
-        self.sends_stamps = True
         self.base_ms: int | None = None  # see cluster/clock_comparison.py
         self.heard_ms = self.measured_ms = clock.monotonic_ms()
 
@@ -72,14 +71,14 @@ class NodeClocks:
         self._peers: dict[Node, _Peer] = {}
         self._reported: dict[int, str] = {}  # by broker id; NONE_ID for everything else
 
-    def received(self, role: Role, node_id: int, stamp: ClockStamp | None) -> None:
-        """Takes the stamp of a message that has just arrived; None if it had none."""
+    def received(self, role: Role, node_id: int, stamp: ClockStamp) -> None:
+        """Takes the stamp of a message that has just arrived."""
         node = Node(role, node_id)
         peer = self._peers.get(node)
         if peer is None:
             peer = self._peers[node] = _Peer(self._clock)
-        peer.heard_ms, peer.sends_stamps = self._clock.monotonic_ms(), stamp is not None
-        if stamp is not None and (made_ms := peer.exchange.receive(stamp, self._skew_max_ms)) is not None:
+        peer.heard_ms = self._clock.monotonic_ms()
+        if (made_ms := peer.exchange.receive(stamp, self._skew_max_ms)) is not None:
             peer.base_ms, peer.measured_ms = stamp.wall_ms - made_ms, peer.heard_ms
 
     def stamp(self, role: Role, node_id: int) -> ClockStamp:
@@ -119,8 +118,7 @@ class NodeClocks:
         # With the same id and another time, a broker is not on its controller's machine.
         more = [base_ms for node, base_ms in bases.items() if abs(base_ms - votes[node.node_id]) > self._skew_max_ms]
         brokers = {broker_id for broker_id, broker in image.brokers.items() if not broker.fenced} - image.workers.keys()
-        older = {node.node_id for node, peer in self._peers.items() if not peer.sends_stamps}
-        nodes = ({*self._voters(), *brokers} - older) | votes.keys()
+        nodes = {*self._voters(), *brokers, *votes}
         return find_majority([*votes.values(), *more], len(nodes) + len(more), self._skew_max_ms)
 
     def _messages(self, bases: dict[Node, int], majority: Majority) -> dict[int, str]:

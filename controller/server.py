@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from ..cluster.clock import Clock
+from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
 from ..cluster.problems import Problems
 from ..cluster.process.monitoring.metrics import Family
@@ -29,7 +30,6 @@ from ..transport.node_network import SocketDirectoryError
 from .active_controller import ActiveController
 from .config import ControllerConfig
 from .crash_probe import refuses_connections
-from .decisions import decision_version
 from .elections.unclean_recovery import UncleanRecovery
 from .first_start import check_is_new
 from .first_users import encode_users, read_users
@@ -131,7 +131,7 @@ class ControllerServer:
             on_role_change=lambda role, term: self._controller.role_changed(role, term),
             on_failure=on_failure,
             file_system=file_system or DiskFiles(self._spare),
-            decision_version=decision_version.CURRENT,
+            decision_version=METADATA_VERSION,
             on_file_mended=self._file_mended,
         )
         self._recovery = UncleanRecovery(

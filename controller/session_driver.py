@@ -54,7 +54,7 @@ class SessionStream:
 
     def __init__(self) -> None:
         self.heartbeat: BrokerHeartbeat | None = None  # the latest
-        self.problems = ProblemReport()  # the latest; a broker of an older version sends none
+        self.problems = ProblemReport()  # the latest
         self._response: BrokerHeartbeatResponse | None = None
         self._ended = False
         self._changed = asyncio.Event()
@@ -250,8 +250,8 @@ class SessionDriver:
         if heartbeat.HasField("problems"):
             stream.problems = heartbeat.problems
         self._current[broker_id] = stream
-        if self._clocks is not None:
-            self._clocks.received("broker", broker_id, heartbeat.clock if heartbeat.HasField("clock") else None)
+        if self._clocks is not None and heartbeat.HasField("clock"):
+            self._clocks.received("broker", broker_id, heartbeat.clock)
         if heartbeat.disk.crowded != (broker_id in self.full_brokers):
             self.full_brokers = self.full_brokers ^ {broker_id}
         self._act()

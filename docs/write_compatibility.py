@@ -40,7 +40,7 @@ _REMARKS: Final = {
     "create_acls": "as for DescribeAcls",
     "delete_acls": "as for DescribeAcls",
     "unregister_broker": "for brokers that have stopped",
-    "update_features": "raises `metadata.version`, `share.version` and `streams.version`; no downgrade",
+    "update_features": "raises `metadata.version`; no downgrade",
     "unregister_controller": "for controllers that have been removed; one that has a vote is refused",
     "create_delegation_token": "switched off, as in a Kafka without `delegation.token.secret.key`: always an error",
     "renew_delegation_token": "always an error",

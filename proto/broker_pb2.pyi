@@ -123,7 +123,7 @@ class LeaderHint(_message.Message):
     """its GRPC endpoint"""
     port: _builtins.int
     topic_id: _builtins.bytes
-    """of the topic that is meant; empty from older brokers"""
+    """of the topic that is meant"""
     def __init__(
         self,
         *,
@@ -690,7 +690,7 @@ class PartitionDescription(_message.Message):
     leader_epoch: _builtins.int
     partition_epoch: _builtins.int
     unclean_leader_epoch: _builtins.int
-    """The newest leader epoch that began with an unclean election; -1: none. Absent before metadata.version 28."""
+    """The newest leader epoch that began with an unclean election; -1: none."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -717,15 +717,13 @@ class PartitionDescription(_message.Message):
         adding_replicas: _abc.Iterable[_builtins.int] | None = ...,
         removing_replicas: _abc.Iterable[_builtins.int] | None = ...,
         eligible_leader_replicas: _abc.Iterable[_builtins.int] | None = ...,
-        unclean_leader_epoch: _builtins.int | None = ...,
+        unclean_leader_epoch: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch", "adding_replicas", b"adding_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "error_code", b"error_code", "isr", b"isr", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "offline_replicas", b"offline_replicas", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "eligible_leader_replicas", b"eligible_leader_replicas", "error_code", b"error_code", "isr", b"isr", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "offline_replicas", b"offline_replicas", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "unclean_leader_epoch", b"unclean_leader_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__unclean_leader_epoch: _TypeAlias = _typing.Literal["unclean_leader_epoch"]  # noqa: Y015
-    _WhichOneofArgType__unclean_leader_epoch: _TypeAlias = _typing.Literal["_unclean_leader_epoch", b"_unclean_leader_epoch"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__unclean_leader_epoch) -> _WhichOneofReturnType__unclean_leader_epoch | None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PartitionDescription: _TypeAlias = PartitionDescription  # noqa: Y015
 
@@ -1531,17 +1529,9 @@ Global___LogDirDescription: _TypeAlias = LogDirDescription  # noqa: Y015
 class DescribeLogDirsResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    LOG_DIR_FIELD_NUMBER: _builtins.int
-    TOTAL_BYTES_FIELD_NUMBER: _builtins.int
-    USABLE_BYTES_FIELD_NUMBER: _builtins.int
     LOGS_FIELD_NUMBER: _builtins.int
     LOG_DIRS_FIELD_NUMBER: _builtins.int
     FUTURE_LOGS_FIELD_NUMBER: _builtins.int
-    log_dir: _builtins.str
-    """these three are about the first directory, for older clients"""
-    total_bytes: _builtins.int
-    """of the disk; -1: unknown"""
-    usable_bytes: _builtins.int
     @_builtins.property
     def logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___LogDescription]: ...
     @_builtins.property
@@ -1553,16 +1543,13 @@ class DescribeLogDirsResponse(_message.Message):
     def __init__(
         self,
         *,
-        log_dir: _builtins.str = ...,
-        total_bytes: _builtins.int = ...,
-        usable_bytes: _builtins.int = ...,
         logs: _abc.Iterable[Global___LogDescription] | None = ...,
         log_dirs: _abc.Iterable[Global___LogDirDescription] | None = ...,
         future_logs: _abc.Iterable[Global___LogDescription] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["future_logs", b"future_logs", "log_dir", b"log_dir", "log_dirs", b"log_dirs", "logs", b"logs", "total_bytes", b"total_bytes", "usable_bytes", b"usable_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["future_logs", b"future_logs", "log_dirs", b"log_dirs", "logs", b"logs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1683,7 +1670,7 @@ class SetAsideDescription(_message.Message):
     size_bytes: _builtins.int
     time_ms: _builtins.int
     log_dir: _builtins.str
-    """"": that of the response"""
+    """the log directory that has the folder"""
     @_builtins.property
     def reference(self) -> Global___SetAsideReference: ...
     def __init__(
@@ -1725,9 +1712,7 @@ Global___ListSetAsideRequest: _TypeAlias = ListSetAsideRequest  # noqa: Y015
 class ListSetAsideResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    LOG_DIR_FIELD_NUMBER: _builtins.int
     ENTRIES_FIELD_NUMBER: _builtins.int
-    log_dir: _builtins.str
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SetAsideDescription]:
         """the oldest 20,000"""
@@ -1735,12 +1720,11 @@ class ListSetAsideResponse(_message.Message):
     def __init__(
         self,
         *,
-        log_dir: _builtins.str = ...,
         entries: _abc.Iterable[Global___SetAsideDescription] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "log_dir", b"log_dir"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1975,7 +1959,7 @@ class ConfigEntry(_message.Message):
     name: _builtins.str
     value: _builtins.str
     source: _builtins.str
-    """"TOPIC", "BROKER", "CLUSTER", "STATIC", "DEFAULT", "LOGGER", "CLIENT_METRICS", "GROUP" """
+    """"TOPIC", "BROKER", "CLUSTER", "STATIC", "DEFAULT", "LOGGER", "GROUP" """
     read_only: _builtins.bool
     documentation: _builtins.str
     type: _builtins.str
@@ -2871,7 +2855,7 @@ class ListGroupsResponse(_message.Message):
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListedGroup]: ...
     @_builtins.property
     def served_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The partitions of __consumer_offsets whose groups these are, and how many there are in all. Older brokers tell neither."""
+        """The partitions of __consumer_offsets whose groups these are, and how many there are in all."""
 
     def __init__(
         self,
@@ -2879,15 +2863,13 @@ class ListGroupsResponse(_message.Message):
         error_code: _builtins.int = ...,
         groups: _abc.Iterable[Global___ListedGroup] | None = ...,
         served_partitions: _abc.Iterable[_builtins.int] | None = ...,
-        partition_count: _builtins.int | None = ...,
+        partition_count: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_partition_count", b"_partition_count", "partition_count", b"partition_count"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_partition_count", b"_partition_count", "error_code", b"error_code", "groups", b"groups", "partition_count", b"partition_count", "served_partitions", b"served_partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "groups", b"groups", "partition_count", b"partition_count", "served_partitions", b"served_partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__partition_count: _TypeAlias = _typing.Literal["partition_count"]  # noqa: Y015
-    _WhichOneofArgType__partition_count: _TypeAlias = _typing.Literal["_partition_count", b"_partition_count"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__partition_count) -> _WhichOneofReturnType__partition_count | None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListGroupsResponse: _TypeAlias = ListGroupsResponse  # noqa: Y015
 
@@ -2929,7 +2911,7 @@ class DescribedMember(_message.Message):
     metadata: _builtins.bytes
     assignment: _builtins.bytes
     protocol: _builtins.str
-    """"classic" or "consumer"; empty from older brokers"""
+    """"classic" or "consumer" """
     def __init__(
         self,
         *,

@@ -110,9 +110,7 @@ class Command(_message.Message):
     seed: _builtins.int
     """randomness for placement, set by the active controller"""
     decision_version: _builtins.int
-    """How to decide it, set by the active controller (controller/decisions/decision_version.py): controllers decide their journals
-    anew, and what was decided for an older version must stay.
-    """
+    """The level of metadata.version by which to decide it, set by the active controller (cluster/features.py)."""
     principal: _builtins.str
     """For whom a broker asks: "User:alice" and the address. Empty: for itself."""
     client_host: _builtins.str
@@ -369,7 +367,7 @@ Global___BecomeControllerCommand: _TypeAlias = BecomeControllerCommand  # noqa: 
 
 @_typing.final
 class ControllerFileCommand(_message.Message):
-    """The settings of the whole cluster in the active controller's file. Only from metadata.version 33 on."""
+    """The settings of the whole cluster in the active controller's file."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -615,7 +613,6 @@ class RegisterBrokerCommand(_message.Message):
     PREVIOUS_INCARNATION_ALIVE_FIELD_NUMBER: _builtins.int
     KILLED_BROKER_EPOCH_FIELD_NUMBER: _builtins.int
     KEEPS_LAST_COPIES_FIELD_NUMBER: _builtins.int
-    TRANSACTION_VERSION_FIELD_NUMBER: _builtins.int
     METADATA_VERSION_FIELD_NUMBER: _builtins.int
     WORKER_OF_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
@@ -631,15 +628,13 @@ class RegisterBrokerCommand(_message.Message):
     killed_broker_epoch: _builtins.int
     """The epoch of a process that was killed while the machine went on, so that its logs are whole; absent: not known."""
     keeps_last_copies: _builtins.bool
-    """Refuse a new log folder if the one of before held the last copy of a partition. Not set with the operator's word
-    that it is lost for good, nor by versions that did not ask for this: what was decided for them stays.
+    """Refuse a new log folder if the previous one held the last copy of a partition. False if the operator has said that
+    it is lost for good.
     """
-    transaction_version: _builtins.int
-    """The highest level of Kafka's feature transaction.version that the broker serves; 0: it knows no transactions."""
     metadata_version: _builtins.int
-    """Which records the broker understands (cluster/broker.py); 0: none of access control, users and quotas."""
+    """the newest level of metadata.version that the broker supports"""
     worker_of: _builtins.int
-    """The broker whose worker this is (`num.workers`). Ignored before metadata.version 27, so no worker registers then."""
+    """the broker whose worker this is (`num.workers`)"""
     @_builtins.property
     def endpoints(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.Endpoint]: ...
     def __init__(
@@ -655,13 +650,12 @@ class RegisterBrokerCommand(_message.Message):
         previous_incarnation_alive: _builtins.bool = ...,
         killed_broker_epoch: _builtins.int | None = ...,
         keeps_last_copies: _builtins.bool = ...,
-        transaction_version: _builtins.int = ...,
         metadata_version: _builtins.int = ...,
         worker_of: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch", "_worker_of", b"_worker_of", "killed_broker_epoch", b"killed_broker_epoch", "worker_of", b"worker_of"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch", "_worker_of", b"_worker_of", "broker_id", b"broker_id", "cluster_id", b"cluster_id", "endpoints", b"endpoints", "incarnation_id", b"incarnation_id", "keeps_last_copies", b"keeps_last_copies", "killed_broker_epoch", b"killed_broker_epoch", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "previous_broker_epoch", b"previous_broker_epoch", "previous_incarnation_alive", b"previous_incarnation_alive", "rack", b"rack", "transaction_version", b"transaction_version", "worker_of", b"worker_of"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch", "_worker_of", b"_worker_of", "broker_id", b"broker_id", "cluster_id", b"cluster_id", "endpoints", b"endpoints", "incarnation_id", b"incarnation_id", "keeps_last_copies", b"keeps_last_copies", "killed_broker_epoch", b"killed_broker_epoch", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "previous_broker_epoch", b"previous_broker_epoch", "previous_incarnation_alive", b"previous_incarnation_alive", "rack", b"rack", "worker_of", b"worker_of"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__killed_broker_epoch: _TypeAlias = _typing.Literal["killed_broker_epoch"]  # noqa: Y015
     _WhichOneofArgType__killed_broker_epoch: _TypeAlias = _typing.Literal["_killed_broker_epoch", b"_killed_broker_epoch"]  # noqa: Y015
@@ -698,7 +692,7 @@ Global___RegisterBrokerResult: _TypeAlias = RegisterBrokerResult  # noqa: Y015
 
 @_typing.final
 class BrokerFileCommand(_message.Message):
-    """The settings of the whole cluster in the broker's file. Only from metadata.version 33 on."""
+    """The settings of the whole cluster in the broker's file."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -972,13 +966,11 @@ class FailedReplica(_message.Message):
     """the replica is intact, but its disk has no space for more records"""
     log_lost: _builtins.bool
     """Its disk is gone, and it is to begin with an empty log. Refused if it may be the last copy of some records, unless
-    the operator has said so. Both are ignored before metadata.version 33.
+    the operator has said so.
     """
     even_if_last_copy: _builtins.bool
     offline: _builtins.bool
-    """Its log directory has failed or is missing, so it gives up the leadership even if no other replica can take it.
-    Ignored before metadata.version 33.
-    """
+    """Its log directory has failed or is missing, so it gives up the leadership even if no other replica can take it."""
     def __init__(
         self,
         *,
@@ -1179,7 +1171,7 @@ Global___ConflictingReplica: _TypeAlias = ConflictingReplica  # noqa: Y015
 class ReplicaConflictCommand(_message.Message):
     """The sender has stopped following, because it would have to delete records that are, or may be, committed. The answer
     is in the metadata: a new leader epoch, or the sender in `conflicting_replicas`, or no longer in `uncompared_replicas`.
-    So it is sent once each time that the follower stops. Only from metadata.version 28 on.
+    So it is sent once each time that the follower stops.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1280,9 +1272,7 @@ Global___SetBrokerMaintenanceCommand: _TypeAlias = SetBrokerMaintenanceCommand  
 
 @_typing.final
 class UpdateFeaturesCommand(_message.Message):
-    """Raises metadata.version, the version of the rules by which commands are decided (KIP-584). The active controller has
-    made sure that every controller knows the new one, and has given the command that decision_version.
-    """
+    """Raises metadata.version (KIP-584). The active controller has checked that every node supports the new level."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1293,7 +1283,7 @@ class UpdateFeaturesCommand(_message.Message):
     """Kafka's level (cluster/features.py)"""
     validate_only: _builtins.bool
     upgrade_type: _builtins.int
-    """Kafka's numbers: 0 or 1 may only raise it, 2 may lower it if nothing is lost, 3 always"""
+    """Kafka's numbers: 0 or 1 is an upgrade; 2 and 3 are downgrades, which are refused"""
     def __init__(
         self,
         *,
@@ -1975,11 +1965,8 @@ class AlterPartitionReassignmentsCommand(_message.Message):
 
     PARTITIONS_FIELD_NUMBER: _builtins.int
     KEEP_REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
-    KEEPS_LAST_COPIES_FIELD_NUMBER: _builtins.int
     keep_replication_factor: _builtins.bool
     """as many replicas as before, or none of it (KIP-860)"""
-    keeps_last_copies: _builtins.bool
-    """Set by the active controller: no cancellation gives up the last copies, be their brokers up or not."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReassignablePartition]: ...
     def __init__(
@@ -1987,11 +1974,10 @@ class AlterPartitionReassignmentsCommand(_message.Message):
         *,
         partitions: _abc.Iterable[Global___ReassignablePartition] | None = ...,
         keep_replication_factor: _builtins.bool = ...,
-        keeps_last_copies: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["keep_replication_factor", b"keep_replication_factor", "keeps_last_copies", b"keeps_last_copies", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["keep_replication_factor", b"keep_replication_factor", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2026,7 +2012,7 @@ Global___IntactReplica: _TypeAlias = IntactReplica  # noqa: Y015
 @_typing.final
 class CompleteReassignmentsCommand(_message.Message):
     """The sender is a target of these reassignments, and its logs are whole: the replicas that are to be removed may go.
-    The answer is in the metadata. Only from metadata.version 28 on.
+    The answer is in the metadata.
     """
 
     DESCRIPTOR: _descriptor.Descriptor

@@ -131,7 +131,7 @@ class LeaderlessLog(_message.Message):
     damaged: _builtins.bool
     """some of its records must be repaired, so another replica should lead"""
     absent: _builtins.bool
-    """its disk is missing, so it counts as if its broker were down; sent from metadata.version 33 on"""
+    """its disk is missing, so it counts as if its broker were down"""
     @_builtins.property
     def log(self) -> _command_pb2.ReplicaLog: ...
     def __init__(

@@ -55,8 +55,7 @@ RIGHTS_PER_REQUEST_MAX: Final = 1_000
 ENTRIES_PER_COMMAND_MAX: Final = 10_000
 """Topics, partitions or resources that one command to the controllers may name."""
 USUAL_BATCH_BYTES_MAX: Final = 16 * 1024 * 1024
-"""A record batch of more than this is a large batch. Brokers hold only a few of those at a time, and take none before
-metadata.version 33."""
+"""A record batch of more than this is a large batch. Brokers hold only a few of those at a time."""
 RECORD_BATCH_BYTES_MAX: Final = 128 * 1024 * 1024
 """No record batch is larger, compressed or not, whatever max.message.bytes says: a broker has it in memory as a
 whole."""

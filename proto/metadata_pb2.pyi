@@ -55,7 +55,7 @@ class _ConfigResourceTypeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Co
     CONFIG_RESOURCE_BROKER_LOGGER: _ConfigResourceType.ValueType  # 8
     """name: broker id in digits. No record has it: log levels are not stored"""
     CONFIG_RESOURCE_CLIENT_METRICS: _ConfigResourceType.ValueType  # 16
-    """name: of the subscription"""
+    """Klamm has none, and refuses to create one"""
     CONFIG_RESOURCE_GROUP: _ConfigResourceType.ValueType  # 32
     """name: group id"""
     CONFIG_RESOURCE_FILE: _ConfigResourceType.ValueType  # 1000
@@ -73,7 +73,7 @@ CONFIG_RESOURCE_BROKER: ConfigResourceType.ValueType  # 4
 CONFIG_RESOURCE_BROKER_LOGGER: ConfigResourceType.ValueType  # 8
 """name: broker id in digits. No record has it: log levels are not stored"""
 CONFIG_RESOURCE_CLIENT_METRICS: ConfigResourceType.ValueType  # 16
-"""name: of the subscription"""
+"""Klamm has none, and refuses to create one"""
 CONFIG_RESOURCE_GROUP: ConfigResourceType.ValueType  # 32
 """name: group id"""
 CONFIG_RESOURCE_FILE: ConfigResourceType.ValueType  # 1000
@@ -123,7 +123,6 @@ class RegisterBrokerRecord(_message.Message):
     FENCED_FIELD_NUMBER: _builtins.int
     IN_CONTROLLED_SHUTDOWN_FIELD_NUMBER: _builtins.int
     LOG_DIR_ID_FIELD_NUMBER: _builtins.int
-    TRANSACTION_VERSION_FIELD_NUMBER: _builtins.int
     METADATA_VERSION_FIELD_NUMBER: _builtins.int
     IN_MAINTENANCE_FIELD_NUMBER: _builtins.int
     WORKER_OF_FIELD_NUMBER: _builtins.int
@@ -137,12 +136,10 @@ class RegisterBrokerRecord(_message.Message):
     in_controlled_shutdown: _builtins.bool
     log_dir_id: _builtins.bytes
     """16 bytes, written once into an empty log folder (KIP-858)"""
-    transaction_version: _builtins.int
-    """as in RegisterBrokerCommand"""
     metadata_version: _builtins.int
     """as in RegisterBrokerCommand"""
     in_maintenance: _builtins.bool
-    """survives restarts; only from metadata.version 25 on"""
+    """survives restarts"""
     worker_of: _builtins.int
     """as in RegisterBrokerCommand"""
     @_builtins.property
@@ -158,14 +155,13 @@ class RegisterBrokerRecord(_message.Message):
         fenced: _builtins.bool = ...,
         in_controlled_shutdown: _builtins.bool = ...,
         log_dir_id: _builtins.bytes = ...,
-        transaction_version: _builtins.int = ...,
         metadata_version: _builtins.int = ...,
         in_maintenance: _builtins.bool = ...,
         worker_of: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "worker_of", b"worker_of"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "endpoints", b"endpoints", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "in_maintenance", b"in_maintenance", "incarnation_id", b"incarnation_id", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "rack", b"rack", "transaction_version", b"transaction_version", "worker_of", b"worker_of"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "endpoints", b"endpoints", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "in_maintenance", b"in_maintenance", "incarnation_id", b"incarnation_id", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "rack", b"rack", "worker_of", b"worker_of"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__worker_of: _TypeAlias = _typing.Literal["worker_of"]  # noqa: Y015
     _WhichOneofArgType__worker_of: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of"]  # noqa: Y015
@@ -309,7 +305,7 @@ class PartitionRecord(_message.Message):
 
     @_builtins.property
     def elections(self) -> Global___ElectionState:
-        """from metadata.version 28 on; absent for most partitions"""
+        """absent for most partitions"""
 
     def __init__(
         self,
@@ -505,9 +501,9 @@ class ClusterRecord(_message.Message):
     first_leader_epoch: _builtins.int
     """of new partitions: above all leader epochs of deleted topics"""
     secret: _builtins.bytes
-    """32 random bytes that only the nodes know; empty in clusters of before"""
+    """32 random bytes that only the nodes know; empty until the first user is added"""
     metadata_version: _builtins.int
-    """the finalized level of metadata.version; 0: below 25"""
+    """the finalized level of metadata.version"""
     def __init__(
         self,
         *,
@@ -855,7 +851,7 @@ class ControllerSnapshot(_message.Message):
     """offset of the next metadata record"""
     last_time_ms: _builtins.int
     decision_version: _builtins.int
-    """the newest that a command was decided by"""
+    """the highest level of metadata.version in a command"""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataRecord]: ...
     @_builtins.property

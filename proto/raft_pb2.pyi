@@ -355,7 +355,7 @@ class RaftMessage(_message.Message):
     cluster_token: _builtins.str
     """the quorum's name and its first voters; a message from another quorum is refused"""
     decision_version: _builtins.int
-    """the newest by which the sender can decide commands"""
+    """the newest level of metadata.version that the sender supports"""
     @_builtins.property
     def append_entries(self) -> Global___AppendEntries: ...
     @_builtins.property

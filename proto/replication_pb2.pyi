@@ -202,7 +202,7 @@ class ReplicaPartitionData(_message.Message):
     cleaned_by_epoch: _builtins.int
     """leader epoch of the last of these records; set where cleaned_by is"""
     explained_to: _builtins.int
-    """Why the log starts at log_start_offset (broker/log/log_state.py). Absent if that is 0, and from older versions."""
+    """Why the log starts at log_start_offset (broker/log/log_state.py). Absent if that is 0."""
     due_ms: _builtins.int
     gap_end_offset: _builtins.int
     """with diverging_epoch: from its end up to here, compaction has left no record"""
@@ -244,7 +244,7 @@ class ReplicaPartitionData(_message.Message):
         confirm_round: _builtins.int = ...,
         cleaned_by: _builtins.int = ...,
         cleaned_by_epoch: _builtins.int = ...,
-        explained_to: _builtins.int | None = ...,
+        explained_to: _builtins.int = ...,
         due_ms: _builtins.int = ...,
         gap_end_offset: _builtins.int = ...,
         is_log_start_only: _builtins.bool = ...,
@@ -256,17 +256,12 @@ class ReplicaPartitionData(_message.Message):
         has_damage: _builtins.bool = ...,
         previous_crc: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "_previous_crc", b"_previous_crc", "diverging_epoch", b"diverging_epoch", "explained_to", b"explained_to", "previous_crc", b"previous_crc"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc", "diverging_epoch", b"diverging_epoch", "previous_crc", b"previous_crc"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to", "_previous_crc", b"_previous_crc", "answers_recopy", b"answers_recopy", "clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "has_damage", b"has_damage", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "must_wait", b"must_wait", "offset_gaps", b"offset_gaps", "partition", b"partition", "previous_crc", b"previous_crc", "records", b"records", "removable_below", b"removable_below", "removed_below", b"removed_below", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc", "answers_recopy", b"answers_recopy", "clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "has_damage", b"has_damage", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "must_wait", b"must_wait", "offset_gaps", b"offset_gaps", "partition", b"partition", "previous_crc", b"previous_crc", "records", b"records", "removable_below", b"removable_below", "removed_below", b"removed_below", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__explained_to: _TypeAlias = _typing.Literal["explained_to"]  # noqa: Y015
-    _WhichOneofArgType__explained_to: _TypeAlias = _typing.Literal["_explained_to", b"_explained_to"]  # noqa: Y015
     _WhichOneofReturnType__previous_crc: _TypeAlias = _typing.Literal["previous_crc"]  # noqa: Y015
     _WhichOneofArgType__previous_crc: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc"]  # noqa: Y015
-    @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__explained_to) -> _WhichOneofReturnType__explained_to | None: ...
-    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__previous_crc) -> _WhichOneofReturnType__previous_crc | None: ...
 
 Global___ReplicaPartitionData: _TypeAlias = ReplicaPartitionData  # noqa: Y015

@@ -32,7 +32,7 @@ class Rules:
     users: frozenset[str] = frozenset()
     in_maintenance: frozenset[int] = frozenset()
     other_settings: Mapping[ConfigResource, Mapping[str, str]] = field(default_factory=dict)
-    """Of groups, and of subscriptions to client metrics."""
+    """The settings of groups."""
 
 
 def first_rules(cluster: LocalCluster) -> Rules:
@@ -45,7 +45,7 @@ def read_rules(client: KitClient) -> Rules:
     admin, layout = client.admin, client.cluster.layout
     names = (_ALL_BROKERS, *(str(spec.node_id) for spec in layout.brokers))
     described = admin.describe_configs(ConfigResource(ConfigResourceType.BROKER, name) for name in names)
-    others = admin.list_config_resources([ConfigResourceType.GROUP, ConfigResourceType.CLIENT_METRICS])
+    others = admin.list_config_resources([ConfigResourceType.GROUP])
     has_authorizer = layout.is_secure or bool(layout.broker_config.get("authorizer.class.name"))
     return Rules(
         {

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
-from ...cluster.features import KAFKA_4_4_LEVEL
 from ...cluster.image import MetadataImage
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
@@ -17,7 +16,6 @@ from ...cluster.security.command_rights import missing_right
 from ...cluster.security.quotas import address_mistake
 from ...cluster.security.settings_access import AUTHORIZATION_FAILED, settings_resource, topics_written_by
 from ...proto import command_pb2
-from ...proto.access_control import means_network
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import ENTRIES_PER_COMMAND_MAX, TopicId
@@ -27,9 +25,6 @@ from .client import Client
 from .client_watch import ClientWatch
 
 _ABOUT_ACLS: Final = frozenset({"create_acls", "delete_acls"})
-_NETWORKS_TOO_NEW: Final = (
-    "nodes of an older version would ignore an ACL for a network; upgrade all nodes, and run: klamm features upgrade"
-)
 _DISABLED: Final = ErrorCode.SECURITY_DISABLED
 _TOPIC: Final = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
@@ -121,13 +116,10 @@ class ClientCommands:
         self._watch.creates_by_use(topic.name for topic in command.create_topics.topics)
 
     async def _submit(self, command: Command, timeout_ms: int) -> CommandResponse:
-        # Not for the controllers to decide: those of other versions would come to another result.
+        # Not for the controllers to decide: versions of Python differ in the addresses that they accept.
         mistake = address_mistake(command.alter_client_quotas.quotas)
         if mistake is not None:
             return CommandResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=mistake)
-        networks = any(means_network(entry.host) for entry in command.create_acls.entries)
-        if networks and self._commands.image().metadata_version < KAFKA_4_4_LEVEL:
-            return CommandResponse(error_code=ErrorCode.UNSUPPORTED_VERSION, error_message=_NETWORKS_TOO_NEW)
         response = await self._commands.submit(command, timeout_ms)
         self._on_throttle(response.throttle_time_ms)
         if not command.create_topics.validate_only:

@@ -10,7 +10,6 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.features import GROUP_FEATURES_ARE_OFF, has_streams_groups
 from ...cluster.security.acls import Operation
 from ...proto.command_pb2 import Command, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import ErrorCode
@@ -61,8 +60,6 @@ class ClientStreamsGroups:
     def _refusal(self, operation: Operation, group_id: str) -> tuple[ErrorCode, str] | None:
         if error := self._client.group_error(operation, group_id):
             return error, error.message
-        if not has_streams_groups(self._view.broker.image().metadata_version):
-            return ErrorCode.UNSUPPORTED_VERSION, GROUP_FEATURES_ARE_OFF
         return None
 
     def _sees_all(self, names: Collection[str]) -> bool:

@@ -16,7 +16,6 @@ from functools import cached_property
 from typing import Final
 
 from ...cluster.clock import Clock
-from ...cluster.features import GROUP_FEATURES_ARE_OFF, has_share_groups
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition
@@ -256,14 +255,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     @cached_property
     def share_offsets(self) -> OffsetAdmin:
         """What operators may ask about these partitions."""
-        return OffsetAdmin(
-            self.share_state, self._shard_of_group, lambda: has_share_groups(self._image.metadata_version)
-        )
+        return OffsetAdmin(self.share_state, self._shard_of_group)
 
     async def share_heartbeat(self, request: ShareHeartbeatRequest) -> ShareHeartbeatResult:
         """Joins, stays in or leaves a share group. The result of a join has the member's partitions."""
-        if not has_share_groups(self._image.metadata_version):
-            return ShareHeartbeatResult(ErrorCode.UNSUPPORTED_VERSION, GROUP_FEATURES_ARE_OFF)
         if not request.group_id or not fits(request.group_id):
             message = "GroupId is too long." if request.group_id else "GroupId can't be empty."
             return ShareHeartbeatResult(ErrorCode.INVALID_REQUEST, message)
@@ -274,8 +269,6 @@ class GroupCoordinator(Coordinator["GroupShard"]):
 
     async def share_group_describe(self, group_ids: Sequence[str]) -> list[DescribedShareGroup]:
         async def describe(group_id: str) -> DescribedShareGroup:
-            if not has_share_groups(self._image.metadata_version):
-                return DescribedShareGroup(group_id, ErrorCode.UNSUPPORTED_VERSION, GROUP_FEATURES_ARE_OFF)
             shard = self._shard_of_group(group_id)
             if isinstance(shard, ErrorCode):
                 return DescribedShareGroup(group_id, shard)

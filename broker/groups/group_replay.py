@@ -114,7 +114,7 @@ class GroupReplay(TransactionalReplay):
             self._skip(record, str(error))
             return None
         if value.topic_id is None:
-            # Written by an older version, or with its own expiry time: it counts for the topic that has the name now.
+            # An offset with its own expiry time has no topic id. It counts for the topic that has the name now.
             value = replace(value, topic_id=self._topics.id_of(key.topic))
         return key, value
 

@@ -132,15 +132,6 @@ CLIENT_CASES: Final = (
         what="It sends no full heartbeat after a time-out. Each response has its assignment; its last epoch counts.",
         test="test_librdkafka_keeps_its_partitions_and_gets_new_ones_if_the_response_to_a_heartbeat_is_lost",
     ),
-    ClientCase(
-        name="result-for-each-feature",
-        library="Kafka's Java client",
-        versions="4.4",
-        file="broker/kafka/handlers/api_versions.py",
-        what="UpdateFeatures is advertised up to version 1, so that kafka-features can upgrade what Klamm has.",
-        test="test_kafkas_java_client_is_offered_a_result_for_each_feature",
-        evidence=Evidence.REPLAY,
-    ),
     # --- producers ---
     ClientCase(
         name="overtaking-batch",

@@ -396,8 +396,6 @@ class ControllerClient:
                 logger.error("controllers_behind address=%s action=%s", link.address, CONTROLLERS_BEHIND)
                 self.on_behind()
             self._behind = link
-        if seen is not None and response.cluster_id == seen.cluster_id:
-            response.ready &= response.metadata_end_offset >= seen.end_offset  # older versions do not compare
         return response
 
     def learn(self, addresses: Iterable[tuple[str, int]]) -> None:

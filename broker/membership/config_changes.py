@@ -13,15 +13,12 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from ...cluster.client_metrics import CLIENT_METRICS_KEYS, MATCH, match_patterns
 from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.dynamic_keys import is_dynamic, is_of_security, scope_error, split_key
-from ...cluster.features import KAFKA_4_4_LEVEL, has_share_groups
 from ...cluster.group_settings import (
     DEAD_LETTER_AUTO_CREATE,
     DEAD_LETTER_PREFIX,
     DEAD_LETTER_TOPIC,
-    KLAMM_GROUP_KEYS,
     GroupSettings,
     limit_error,
 )
@@ -32,7 +29,6 @@ from ...cluster.records import (
     CLUSTER_RESOURCE_NAME,
     CONFIG_RESOURCE_BROKER,
     CONFIG_RESOURCE_BROKER_LOGGER,
-    CONFIG_RESOURCE_CLIENT_METRICS,
     CONFIG_RESOURCE_GROUP,
     CONFIG_RESOURCE_TOPIC,
     config_record,
@@ -55,18 +51,11 @@ from ...proto.identifiers import ENTRIES_PER_COMMAND_MAX
 from .config_description import ConfigDescriber
 
 _PLACEHOLDER: Final = re.compile(r"\$\{[^${}:]*:")
-_CLASS_OF_JAVA: Final = re.compile(r"\\[pP]\{\w+\}")
 
 
 class _Outcome(NamedTuple):
     error: ErrorCode
     message: str = ""
-
-
-_TOO_NEW: Final = _Outcome(
-    ErrorCode.UNSUPPORTED_VERSION,
-    "nodes of an older version would ignore these settings; upgrade all nodes, and run: klamm features upgrade",
-)
 
 
 @dataclass(frozen=True)
@@ -109,20 +98,11 @@ class ConfigChanges:
             return self._change_log_levels(command, resource)
         if kind == CONFIG_RESOURCE_BROKER:
             return await self._broker_error(resource, image)
-        if kind not in (CONFIG_RESOURCE_GROUP, CONFIG_RESOURCE_CLIENT_METRICS):
-            return None
-        if image.metadata_version < KAFKA_4_4_LEVEL:
-            return _TOO_NEW
-        if kind == CONFIG_RESOURCE_GROUP:
-            return self._group_error(resource, image)
-        problem = _pattern_error(resource)
-        return None if problem is None else _Outcome(ErrorCode.INVALID_CONFIG, problem)
+        return self._group_error(resource, image) if kind == CONFIG_RESOURCE_GROUP else None
 
     def _group_error(self, resource: AlterConfigsResource, image: MetadataImage) -> _Outcome | None:
         altered, defaults = _altered(resource, image), self.describer.group_defaults(image)
         changed = {config.name for config in resource.configs}
-        if KLAMM_GROUP_KEYS & altered.keys() and not has_share_groups(image.metadata_version):
-            return _TOO_NEW
         problem = limit_error(altered, changed, defaults)
         if problem is None and DEAD_LETTER_TOPIC in changed:
             problem = dead_letter_problem(GroupSettings.resolve(altered, defaults), image)
@@ -139,8 +119,6 @@ class ConfigChanges:
             message = f"Cannot update these configs dynamically: {names}; a broker's file sets them"
             return _Outcome(ErrorCode.INVALID_REQUEST, message)
         given = [config for config in given if is_dynamic(config.name)]
-        if given and image.metadata_version < KAFKA_4_4_LEVEL:
-            return _TOO_NEW
         problem = next(filter(None, (self._key_error(resource, config, image) for config in given)), None)
         problem = problem or await self._values_error(resource, {config.name for config in given}, image)
         return None if problem is None else _Outcome(ErrorCode.INVALID_REQUEST, problem)
@@ -251,18 +229,6 @@ def _level_error(config: AlterableConfig, known: Mapping[str, str]) -> _Outcome 
         return _Outcome(ErrorCode.INVALID_REQUEST, f"Null value not supported for: {config.name}")
     if config.value not in LEVELS:
         return _Outcome(ErrorCode.INVALID_CONFIG, f"The level of {config.name} must be one of {', '.join(LEVELS)}")
-    return None
-
-
-def _pattern_error(resource: AlterConfigsResource) -> str | None:
-    """Not for the controllers to decide: versions of Python differ in what they accept."""
-    key = CLIENT_METRICS_KEYS[MATCH]
-    text = next((config.value for config in resource.configs if config.name == MATCH), "")
-    for pattern in match_patterns(text) if len(text) <= key.length_max and key.check(text) is None else ():
-        try:
-            re.compile(_CLASS_OF_JAVA.sub("x", pattern))
-        except (re.error, OverflowError, RecursionError):
-            return f"Illegal client matching pattern: {pattern[:80]}"
     return None
 
 

@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Final
 
-from ...cluster.client_metrics import CLIENT_METRICS_KEYS
 from ...cluster.config_key import ConfigKey
 from ...cluster.dynamic_keys import is_dynamic, scope_error, split_key
 from ...cluster.group_settings import GROUP_CONFIG_KEYS, INTERNAL_GROUP_KEYS, BrokerValues, GroupSettings
@@ -89,7 +88,7 @@ class ConfigDescriber:
         elif resource_type == CONFIG_RESOURCE_BROKER_LOGGER:
             configs = _logger_configs(self.log_levels())
         else:
-            configs = _subscription_configs(image.configs.get((resource_type, name), {}))
+            configs = ()  # Klamm has no subscriptions to client metrics
         return DescribedResource(configs=[config for config in configs if not keys or config.name in keys])
 
     def names(self, image: MetadataImage, resource_type: int, brokers: Iterable[BrokerId]) -> list[str]:
@@ -277,14 +276,6 @@ class ConfigDescriber:
 
 def _logger_configs(levels: Mapping[str, str]) -> Iterable[DescribedConfig]:
     return (DescribedConfig(name, level, ConfigSource.LOGGER, "string", "", False) for name, level in levels.items())
-
-
-def _subscription_configs(stored: Mapping[str, str]) -> Iterable[DescribedConfig]:
-    """As in Kafka, a subscription that does not exist has the defaults."""
-    for name, key in CLIENT_METRICS_KEYS.items():
-        own = [ConfigSynonym(name, key.normalized(stored[name]), ConfigSource.CLIENT_METRICS)] if name in stored else []
-        synonyms = [*own, ConfigSynonym(name, key.default, ConfigSource.DEFAULT)]
-        yield described_by(name, synonyms, key.type, key.documentation, read_only=False)
 
 
 def _cluster_default(image: MetadataImage, key: ConfigKey) -> str | None:

@@ -81,10 +81,7 @@ class CutOffWatch:
 
 
 async def probe_broker(other: Endpoint, network: NodeNetwork) -> bool | None:
-    """Whether another broker hears an active controller; None if it does not answer.
-
-    Brokers of older versions do not say, which counts as False.
-    """
+    """Whether another broker hears an active controller; None if it does not answer."""
     async with replica_channel(str(other), network) as channel:
         stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
         try:

@@ -17,7 +17,6 @@ class ConfigSource(IntEnum):
     STATIC = 4
     DEFAULT = 5
     LOGGER = 6
-    CLIENT_METRICS = 7
     GROUP = 8
 
 

@@ -50,8 +50,6 @@ is longer than an election of the active controller, and shorter than tools that
 process.
 """
 _SILENT_STEPS_MAX: Final = 50
-AMEND_PAUSE_MS: Final = 500
-AMEND_PAUSE_MS_MAX: Final = 60_000
 REGISTER_AGAIN: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 
 BrokerSessionCall = grpc.aio.StreamStreamCall[BrokerHeartbeat, BrokerHeartbeatResponse]
@@ -125,7 +123,6 @@ class BrokerLifecycle:
         self._answered_ms: int | None = None  # when a controller last said that this broker is not fenced
         self._last_contact_s = 0.0  # when a controller last said anything, by the event loop's time
         self._task: asyncio.Task[None] | None = None
-        self._amending: asyncio.Task[None] | None = None
 
     @property
     def clock(self) -> ConfirmedClock:
@@ -214,27 +211,6 @@ class BrokerLifecycle:
             self._enter(BrokerState.RECOVERY)
         if self._state is BrokerState.RECOVERY and not own.fenced:
             self._enter(BrokerState.RUNNING)
-        if image.metadata_version > before.metadata_version and self._amending is not None:
-            self._amending.cancel()  # begins again without its long pause: now the controllers may record it
-            self._amending = None
-        if not self._registration.is_recorded_by(own) and (self._amending is None or self._amending.done()):
-            self._amending = asyncio.create_task(self._amend(), name="amend-registration")
-
-    async def _amend(self) -> None:
-        """Registers the same incarnation again, which keeps its epoch, until the controllers record all it serves.
-
-        After an upgrade that takes until the last controller has been heard from.
-        """
-        assert self._registration is not None
-        pause_ms = AMEND_PAUSE_MS
-        while True:
-            await asyncio.sleep(jittered(pause_ms) / 1000)
-            own = self._image.brokers.get(self._id())
-            if own is None or own.broker_epoch != self._broker_epoch or self._registration.is_recorded_by(own):
-                return
-            command = self._registration.command(self._broker_epoch, None)
-            await self._client.submit(command, timeout_ms=self._registration_timeout_ms)
-            pause_ms = min(pause_ms * 2, AMEND_PAUSE_MS_MAX)
 
     async def wait_until_running(self, timeout_ms: int) -> bool:
         """Returns True once the broker's image shows that it is unfenced, or False if that takes longer."""
@@ -271,8 +247,6 @@ class BrokerLifecycle:
 
     async def stop(self) -> None:
         """Ends the heartbeats. The controllers then fence the broker, if they have not done so already."""
-        if self._amending is not None:
-            await end_tasks(self._amending)
         if self._task is not None:
             await end_tasks(self._task)
         self._enter(BrokerState.NOT_RUNNING)
@@ -315,8 +289,6 @@ class BrokerLifecycle:
                 self._client.learn((node.host, node.port) for node in response.controllers)
                 if response.HasField("clock_verdict"):
                     self._clock.answered(response.clock, response.clock_verdict)
-                elif not response.HasField("clock"):
-                    self._clock.answered_without_verdict()
                 self.full_brokers = frozenset(map(BrokerId, response.full_brokers))
                 self._answered_ms = None if response.is_fenced else self._clock.monotonic_ms()
                 if response.should_shut_down and self._state is BrokerState.PENDING_CONTROLLED_SHUTDOWN:

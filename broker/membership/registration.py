@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from ...cluster.broker import METADATA_VERSION, TRANSACTION_VERSION, BrokerRegistration, Endpoint
+from ...cluster.broker import Endpoint
+from ...cluster.features import METADATA_VERSION
 from ...proto import metadata_pb2
 from ...proto.command_pb2 import Command, RegisterBrokerCommand
 from ...proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
@@ -22,8 +23,6 @@ class Registration:
     rack: str | None
     log_dir_id: bytes
     log_dir_lost: bool = False  # the operator says that the broker's former log folder is gone for good
-    transaction_version: int = TRANSACTION_VERSION
-    metadata_version: int = METADATA_VERSION
     worker_of: BrokerId | None = None
 
     def command(self, previous: BrokerEpoch | None, killed: BrokerEpoch | None) -> Command:
@@ -42,18 +41,7 @@ class Registration:
                 killed_broker_epoch=killed,
                 log_dir_id=self.log_dir_id,
                 keeps_last_copies=not self.log_dir_lost,
-                transaction_version=self.transaction_version,
-                metadata_version=self.metadata_version,
+                metadata_version=METADATA_VERSION,
                 worker_of=self.worker_of,
             )
-        )
-
-    def is_recorded_by(self, registration: BrokerRegistration) -> bool:
-        """True if the metadata have all that this broker serves.
-
-        Controllers leave out what one of them does not know, or may not know because it has not been heard from yet.
-        """
-        return (
-            registration.transaction_version >= self.transaction_version
-            and registration.metadata_version >= self.metadata_version
         )

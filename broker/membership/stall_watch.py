@@ -89,7 +89,7 @@ class StallWatch:
     def _report(self, last: SentHeartbeat) -> None:
         """Tells all controllers: if this node's own was the active one, another one takes over during the stall.
 
-        Their answers do not matter. Controllers of older versions do not know the call.
+        Their answers do not matter.
         """
         request = ReportStallRequest(broker_id=self._broker_id, broker_epoch=last.broker_epoch)
         with ExitStack() as opened:

@@ -20,7 +20,6 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ...cluster.delta import BrokerDelta, LocalPartition
-from ...cluster.features import KAFKA_4_4_LEVEL
 from ...cluster.image import MetadataImage, PartitionImage
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
@@ -55,10 +54,9 @@ class AbsentReplicas:
     def __contains__(self, key: TopicIdPartition) -> bool:
         return key in self._keys
 
-    def are_being_reported_lost(self, image: MetadataImage) -> bool:
+    def are_being_reported_lost(self) -> bool:
         """True until the controllers have noted the loss of all logs that the operator has declared lost."""
-        is_possible = self.are_lost and image.metadata_version >= KAFKA_4_4_LEVEL
-        return is_possible and not all(map(self._log_dirs.may_have_failed, self._keys))
+        return self.are_lost and not all(map(self._log_dirs.may_have_failed, self._keys))
 
     def find(self, local: BrokerDelta, image: MetadataImage) -> None:
         """Call this with the first metadata of a process or of a history, before the replicas get their roles."""
@@ -84,32 +82,30 @@ class AbsentReplicas:
             if not self._keys:
                 self._log_dirs.forget_missing()
 
-    def holds_back(self, local: LocalPartition, image: MetadataImage) -> bool:
+    def holds_back(self, local: LocalPartition) -> bool:
         """Call this with each state of an absent replica. Returns False if it may get a log now."""
         key, partition, broker_id = local.topic_id_partition, local.partition, self._broker_id
         has_failed = self._log_dirs.may_have_failed(key)
         if not has_failed and _may_begin_empty(partition, broker_id):
             self.release(key)
             return False
-        is_possible = image.metadata_version >= KAFKA_4_4_LEVEL
-        is_lost = is_possible and not has_failed and (self.are_lost or not partition.may_be_last_copy(broker_id))
-        if is_lost or (broker_id in partition.isr and (is_possible or len(partition.replicas) > 1)):
+        is_lost = not has_failed and (self.are_lost or not partition.may_be_last_copy(broker_id))
+        if is_lost or broker_id in partition.isr:
             name, wire_key = f"{local.topic.name}-{key.partition}", (key.topic_id.bytes, key.partition)
             replica = MissingReplica(name, wire_key, partition.leader_epoch, is_offline=True)
             self._tell_controllers(replica._replace(is_lost=is_lost, even_if_last=self.are_lost))
         if not is_lost:
-            message = self._why_it_waits(has_failed=has_failed, is_possible=is_possible)
+            message = self._why_it_waits(has_failed=has_failed)
             self._problems.report(local.topic.name, key.partition, ProblemKind.LOG_FAILED, message)
         return True
 
-    def _why_it_waits(self, *, has_failed: bool, is_possible: bool) -> str:
+    def _why_it_waits(self, *, has_failed: bool) -> str:
         if has_failed:
             return "Its log may be in a log directory that has failed. It is offline until the broker is restarted."
-        first = "" if is_possible else "run `klamm features upgrade`, and "
         return (
             f"Its newest log is missing, and may have the last copy of some records. It may be on the disk that was at "
             f"{' or '.join(self._log_dirs.missing)}. The replica waits until another one has these records and leads. "
-            f"Mount the disk and restart the broker. If it is lost for good, {first}start the broker once with "
+            "Mount the disk and restart the broker. If it is lost for good, start the broker once with "
             "--log-dir-lost."
         )
 

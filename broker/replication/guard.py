@@ -100,7 +100,6 @@ class ReplicaGuard:
 
     def __init__(self, replica: GuardedReplica) -> None:
         self.replica: Final = replica
-        self.controllers_decide = True  # False: the metadata are too old to tell of unclean elections and conflicts
         self.waits_for: StopFollowing | SetAsideFirst | None = None
         self.keeps: LogStart | None = None  # why its log starts before the leader's
         self.heard_log_start = Offset(0)  # the leader's while `keeps` is set, so that it is not sent over and over
@@ -196,7 +195,6 @@ class ReplicaGuard:
             is_overruled=self._is_overruled,
             must_keep=self._must_keep,
             was_disputed=self._is_disputed or log.state.is_in_doubt,
-            controllers_decide=self.controllers_decide,
             keeps_copy=data.answers_recopy and keeps_copy,
             set_aside=self._set_aside,
         )
@@ -292,7 +290,7 @@ class ReplicaGuard:
         self._tell()
 
     def _tell(self) -> None:
-        if not self._is_reported and self.controllers_decide:
+        if not self._is_reported:
             self.replica.host.conflicts.tell(self)
         self._is_reported = True
 
@@ -341,9 +339,7 @@ def first_batch_offset(log: PartitionLog, offset: Offset) -> Offset:
 
 
 def _explanation_of(data: ReplicaPartitionData) -> Explanation:
-    """A leader of an older version explains nothing, and is believed, as it was by followers of its own version."""
-    explained_to = data.explained_to if data.HasField("explained_to") else data.log_start_offset
-    return Explanation(Offset(explained_to), data.due_ms, Offset(data.gap_end_offset))
+    return Explanation(Offset(data.explained_to), data.due_ms, Offset(data.gap_end_offset))
 
 
 _ELECT: Final = "klamm partitions elect-leaders {topic}:{n} --election-type unclean --leader BROKER"

@@ -497,5 +497,4 @@ def _check_size(header: RecordBatchHeader, config: TopicConfig) -> None:
     if header.size_bytes > config.max_message_bytes:
         error = DivisibleBatchError if header.record_count > 1 else MessageSizeTooLargeError
         limit = config.max_message_bytes
-        hint = "; more takes effect from metadata.version 33 on" if limit == USUAL_BATCH_BYTES_MAX else ""
-        raise error(f"the record batch has {header.size_bytes} bytes, but max.message.bytes is {limit}{hint}")
+        raise error(f"the record batch has {header.size_bytes} bytes, but max.message.bytes is {limit}")

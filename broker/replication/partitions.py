@@ -16,7 +16,6 @@ from typing import Final, TypeVar
 from ...cluster.clock import Clock
 from ...cluster.config_key import LONG_MAX
 from ...cluster.delta import BrokerDelta, LocalPartition, MetadataDelta
-from ...cluster.features import KAFKA_4_4_LEVEL, LOGS_COMPARED_LEVEL
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
@@ -520,7 +519,6 @@ class Partitions:
         is_described = True
         try:
             partition = self._partition_for(local)
-            partition.guard.controllers_decide = self._image.metadata_version >= LOGS_COMPARED_LEVEL
             self._move_checks.applied(partition, local.partition)
             self._missing_records.applied(partition, local.partition)
             if local.partition.leader == self.broker_id:
@@ -549,19 +547,18 @@ class Partitions:
     def _describe(self, image: PartitionImage) -> None:
         """An offline log must not win a comparison: its replica would be elected, and give up, again and again."""
         partition = self.by_key.get((image.topic_id.bytes, image.partition))
-        if partition is not None and partition.is_offline and self._image.metadata_version >= KAFKA_4_4_LEVEL:
+        if partition is not None and partition.is_offline:
             self.leaderless.absent(image)
         else:
             self.leaderless.applied(image)
 
     def _stays_absent(self, local: LocalPartition) -> bool:
         key = local.topic_id_partition
-        if not self.absent.holds_back(local, self._image):
+        if not self.absent.holds_back(local):
             self.leaderless.removed((key.topic_id.bytes, key.partition))
             return False
         self._try_later(key)
-        if self._image.metadata_version >= KAFKA_4_4_LEVEL:  # an older controller would take it for an empty log
-            self.leaderless.absent(local.partition)
+        self.leaderless.absent(local.partition)
         return True
 
     def _follow(self, partition: Partition, image: PartitionImage, log_level: int) -> None:

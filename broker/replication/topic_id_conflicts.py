@@ -8,7 +8,6 @@ longer be elected. The same goes for a log that has a replica's topic id, in a f
 from __future__ import annotations
 
 from ...cluster.delta import LocalPartition
-from ...cluster.features import LOGS_COMPARED_LEVEL
 from ...cluster.image import MetadataImage
 from ...proto.errors import KafkaStorageError
 from ...proto.identifiers import BrokerId, TopicIdPartition, TopicPartition
@@ -26,7 +25,7 @@ def has_wrong_topic_id(logs: LogDirs, key: TopicIdPartition, image: MetadataImag
     """True if this log seems to be that of a replica of this broker, although it has another topic id."""
     log = logs.logs[key]
     topic = image.topics.get(log.topic_partition.topic)
-    if topic is None or topic.topic_id == key.topic_id or image.metadata_version < LOGS_COMPARED_LEVEL:
+    if topic is None or topic.topic_id == key.topic_id:
         return False
     found = image.partition(topic.topic_id, key.partition)
     return (

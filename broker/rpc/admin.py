@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-from ...cluster.features import METADATA_LEVEL_MAX, shown_level
+from ...cluster.features import METADATA_VERSION
 from ...cluster.image import MetadataImage
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
@@ -135,8 +135,8 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             ],
             quorum=quorum,
             metadata_end_offset=image.end_offset,
-            metadata_version=shown_level(image.metadata_version),
-            metadata_version_max=METADATA_LEVEL_MAX,
+            metadata_version=image.metadata_version,
+            metadata_version_max=METADATA_VERSION,
             is_test_cluster=self._parts.replica_manager.log_dirs.is_for_tests,
             own_problems=problems,
         )
@@ -168,12 +168,6 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
                 logs += [(response.logs, log, log.size_bytes, index) for log in directory.manager.logs.values()]
                 futures = log_dirs.mover.future_logs(directory.manager)
                 logs += [(response.future_logs, each.log, each.size_bytes, index) for each in futures]
-        first = response.log_dirs[0]
-        response.log_dir, response.total_bytes, response.usable_bytes = (
-            first.path,
-            first.total_bytes,
-            first.usable_bytes,
-        )
         for into, log, size_bytes, index in logs:
             into.add(**log.topic_partition._asdict(), size_bytes=size_bytes, log_dir_index=index)
             await time_slice.pause()

@@ -6,7 +6,6 @@ can tell by the epochs.
 
 from __future__ import annotations
 
-from ...cluster.features import LOGS_COMPARED_LEVEL
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
 from ...cluster.topic_config import is_internal_topic, missing_topic_error
 from ...proto import broker_pb2, metadata_pb2
@@ -50,7 +49,7 @@ def describe_partition(image: MetadataImage, partition: PartitionImage) -> broke
         adding_replicas=partition.adding_replicas,
         removing_replicas=partition.removing_replicas,
         eligible_leader_replicas=partition.eligible_leader_replicas,
-        unclean_leader_epoch=partition.unclean_leader_epoch if image.metadata_version >= LOGS_COMPARED_LEVEL else None,
+        unclean_leader_epoch=partition.unclean_leader_epoch,
     )
 
 

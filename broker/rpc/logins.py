@@ -165,8 +165,6 @@ class GrpcLogins:
             return begun
         if message.mechanism not in settings.mechanisms:
             advice = f"use one of {', '.join(settings.mechanisms)}"
-            if not message.mechanism:
-                advice = "the metadata of the call names none; if the client is Klamm's, upgrade it"
             await abort(context, ErrorCode.UNSUPPORTED_SASL_MECHANISM, advice)
         return _Begun(message.mechanism, self._mechanisms.begin(message.mechanism), now_s + LOGIN_SECONDS_MAX)
 

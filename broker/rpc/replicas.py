@@ -38,7 +38,7 @@ class ReplicaCalls(AdminCalls):
             entries = await folders.entries()
         except KafkaError as error:
             await abort_with(context, error)
-        response = broker_pb2.ListSetAsideResponse(log_dir=self._parts.replica_manager.log_dirs.directories[0].path)
+        response = broker_pb2.ListSetAsideResponse()
         for entry in entries[:ENTRIES_PER_RESPONSE_MAX]:
             response.entries.add(
                 reference=broker_pb2.SetAsideReference(**entry.topic_partition._asdict(), id=entry.id),

@@ -10,7 +10,6 @@ import logging
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
 
-from ...cluster.features import has_share_groups
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
@@ -42,11 +41,6 @@ class SharePartitionManager:
         self._led: dict[tuple[str, TopicIdPartition], LedPartition] = {}
         self._is_stopped = False
         self._has_warned = False
-
-    @property
-    def is_enabled(self) -> bool:
-        """False until the cluster has switched share groups on."""
-        return has_share_groups(self.context.image().metadata_version)
 
     @property
     def members(self) -> Collection[ShareMember]:

@@ -103,7 +103,6 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             too_long=ErrorCode.INVALID_REQUEST,
         )
         self._config = config
-        self._older_brokers: set[BrokerId] = set()  # that the log has named
         self._supply = ProducerIdSupply(producer_ids)
         self._clock = clock
         self._context: TransactionShardContext = TransactionShardContext(
@@ -136,25 +135,8 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
 
     # --- producers ---
 
-    async def find(self, key: str) -> BrokerId | ErrorCode:
-        """See `Coordinator.find`. COORDINATOR_NOT_AVAILABLE until every registered broker serves transactions."""
-        return ErrorCode.COORDINATOR_NOT_AVAILABLE if self._has_older_brokers() else await super().find(key)
-
-    def _has_older_brokers(self) -> bool:
-        """True if some registered broker could not end a transaction in its partitions.
-
-        That passes when it is upgraded, or unregistered if it is gone for good.
-        """
-        older = {broker.broker_id for broker in self._image.brokers.values() if not broker.transaction_version}
-        if older - self._older_brokers:
-            logger.warning("transactions_not_available brokers_to_upgrade=%s", ",".join(map(str, sorted(older))))
-        self._older_brokers = older
-        return bool(older)
-
     async def init_producer_id(self, request: InitProducerIdRequest) -> ProducerResult:
         """Fences whoever used the transactional id before, and ends its transaction."""
-        if self._has_older_brokers():
-            return ProducerResult(ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if (request.producer_id is None) != (request.producer_epoch is None):
             return ProducerResult(ErrorCode.INVALID_REQUEST)
         if not 0 < request.timeout_ms <= self._config.max_timeout_ms:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from ...cluster.image import MetadataImage
 from ...proto.identifiers import BrokerId
 
 
@@ -18,7 +17,7 @@ class NoWorkers:
 
     def start(self) -> None: ...
 
-    def let_register(self, image: MetadataImage) -> None: ...
+    def let_register(self) -> None: ...
 
     def set_log_levels(self, levels: Mapping[str, str | None]) -> None: ...
 

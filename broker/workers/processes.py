@@ -21,8 +21,6 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from ...cluster.features import WORKERS_LEVEL
-from ...cluster.image import MetadataImage
 from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED
 from ...proto.identifiers import BrokerId
 from .errors import WorkerError
@@ -81,22 +79,8 @@ class Workers:
             ).start()
         self._send_to_all(settings_line(self._properties))
 
-    def let_register(self, image: MetadataImage) -> None:
-        """Call it when the broker has registered.
-
-        :raises WorkerError: controllers or other brokers would take the workers for brokers on machines of their own
-        """
-        if image.metadata_version < WORKERS_LEVEL:
-            raise WorkerError(
-                f"num.workers needs metadata.version {WORKERS_LEVEL}; start the broker without that setting, and run: "
-                "klamm features upgrade",
-                needs_a_human=True,
-            )
-        if older := image.unaware_of_workers:
-            raise WorkerError(
-                f"num.workers needs this version of Klamm on all brokers; upgrade or unregister broker {older[0]}",
-                needs_a_human=True,
-            )
+    def let_register(self) -> None:
+        """Lets the workers register. Call it when the broker has registered."""
         self._send_to_all(MAY_REGISTER)
 
     def set_log_levels(self, levels: Mapping[str, str | None]) -> None:

@@ -385,7 +385,6 @@ class AsyncAdmin(
 
         :raises DuplicateVoterError: it already has a vote
         :raises ResourceNotFoundError: no such controller follows the metadata
-        :raises UnsupportedVersionError: `update_features` must be called first
         """
         command = cmd.AddControllerCommand(controller_id=controller_id)
         await self._call("AddController", pb.AddControllerRequest(command=command), timeout_ms)
@@ -395,7 +394,6 @@ class AsyncAdmin(
 
         :raises VoterNotFoundError: it has no vote
         :raises PolicyViolationError: too few of the others are running
-        :raises UnsupportedVersionError: `update_features` must be called first
         """
         command = cmd.RemoveControllerCommand(controller_id=controller_id)
         await self._call("RemoveController", pb.RemoveControllerRequest(command=command), timeout_ms)
@@ -620,10 +618,6 @@ def _log_dirs_of(response: pb.DescribeLogDirsResponse) -> list[LogDirInfo]:
     def sizes(logs: Iterable[pb.LogDescription], index: int) -> dict[TopicPartition, int]:
         return {TopicPartition(log.topic, log.partition): log.size_bytes for log in logs if log.log_dir_index == index}
 
-    # An older broker has one directory, and no list of them.
-    only = pb.LogDirDescription(
-        path=response.log_dir, total_bytes=response.total_bytes, usable_bytes=response.usable_bytes
-    )
     return [
         LogDirInfo(
             each.path,
@@ -633,5 +627,5 @@ def _log_dirs_of(response: pb.DescribeLogDirsResponse) -> list[LogDirInfo]:
             sizes(response.future_logs, index),
             each.failure or None,
         )
-        for index, each in enumerate(response.log_dirs or [only])
+        for index, each in enumerate(response.log_dirs)
     ]

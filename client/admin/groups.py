@@ -305,8 +305,6 @@ def raise_for(error_code: int, message: str, what: str) -> None:
 
 def _unserved(responses: Sequence[pb.ListGroupsResponse]) -> KafkaError | None:
     """Returns an error if no response covers the groups of some partition of the offsets topic."""
-    if not all(response.HasField("partition_count") for response in responses):
-        return None  # an older broker does not tell
     served = {number for response in responses for number in response.served_partitions}
     missing = sorted(set(range(max((response.partition_count for response in responses), default=0))) - served)
     if not missing:

@@ -50,7 +50,7 @@ class AsyncSetAsideAdmin:
                 size_bytes=entry.size_bytes,
                 time_ms=entry.time_ms,
                 reason=entry.reason,
-                path=f"{entry.log_dir or response.log_dir}/{entry.folder}",
+                path=f"{entry.log_dir}/{entry.folder}",
             )
             for broker_id, response in responses.items()
             for entry in response.entries

@@ -181,7 +181,7 @@ def partition_info(topic: str, partition: PartitionDescription) -> PartitionInfo
         adding_replicas=tuple(partition.adding_replicas),
         removing_replicas=tuple(partition.removing_replicas),
         eligible_leader_replicas=tuple(partition.eligible_leader_replicas),
-        unclean_leader_epoch=partition.unclean_leader_epoch if partition.HasField("unclean_leader_epoch") else None,
+        unclean_leader_epoch=partition.unclean_leader_epoch,
     )
 
 

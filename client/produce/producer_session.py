@@ -14,7 +14,7 @@ from random import Random
 from typing import Final
 
 from ...proto.broker_pb2 import ProducerHeartbeat, ProducerSessionResponse
-from ...proto.errors import ErrorCode, KafkaError, UnsupportedVersionError
+from ...proto.errors import ErrorCode, KafkaError
 from ...transport.cancellation import end_tasks
 from ..network.backoff import Backoff
 from ..network.coordinator import CoordinatorClient
@@ -25,8 +25,6 @@ HEARTBEAT_S: Final = 3.0
 """Brokers treat a connection without heartbeats for 10 s as one of a paused process."""
 _LASTED_S: Final = 1.0
 """A call that lasted this long does not count as a failure, because every call ends when its login expires."""
-_OLDER_BROKER_S: Final = 30.0
-"""A broker without this call may be upgraded soon."""
 
 
 class ProducerSession:
@@ -65,8 +63,6 @@ class ProducerSession:
                 if not error.retriable and asked == self._heartbeat():
                     return  # the producer was fenced, and learns this from its next request
                 self._coordinator.note(error)  # or its epoch was raised while the call was on its way
-            except UnsupportedVersionError:
-                wait_ms = _OLDER_BROKER_S * 1000
             except KafkaError as error:
                 logger.debug("producer_session_broken name=%s error=%s", self._coordinator.name, error)
                 if now_s() - began_s >= _LASTED_S:

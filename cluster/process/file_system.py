@@ -169,8 +169,8 @@ class RealFileSystem:
     def lock(self, path: str, *, create: bool = True) -> int:
         """The kernel releases the lock when the process ends.
 
-        Linux has two kinds of locks, and neither sees the other: Java takes those of `fcntl`, and older versions of
-        Klamm those of `flock`. So this takes both. On other systems they see each other.
+        Linux has two kinds of locks, and neither sees the other: Java takes those of `fcntl`, and many other
+        programs those of `flock`. So this takes both. On other systems they see each other.
         """
         descriptor = self.open(path, create=create)
         try:

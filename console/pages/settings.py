@@ -1,4 +1,4 @@
-"""Settings of groups, log levels of brokers, and subscriptions to client metrics. One page shows each of them."""
+"""The pages for the settings of groups and the log levels of brokers."""
 
 from __future__ import annotations
 
@@ -36,26 +36,18 @@ _KINDS: Final = {
         "Log levels of broker",
         "The levels are DEBUG, INFO, WARN, ERROR and FATAL. A change lasts until the broker restarts.",
     ),
-    "client-metrics": _Kind(
-        ConfigResourceType.CLIENT_METRICS,
-        "CLIENT_METRICS",
-        "Subscription",
-        "It is only stored: Klamm asks no client for metrics. It exists as long as it has a setting.",
-    ),
 }
 
 
 async def listing(request: Request) -> Response:
-    kinds = {_KINDS[word].resource_type: word for word in ("group", "client-metrics")}
-    resources = await visit_of(request).admin().list_config_resources(kinds)
-    rows = [(kinds[each.resource_type], each.name) for each in resources]
-    return render(request, "configured.html", rows=rows_of(request, rows))
+    groups = await visit_of(request).admin().list_config_resources([ConfigResourceType.GROUP])
+    return render(request, "configured.html", rows=rows_of(request, [each.name for each in groups]))
 
 
 def _resource(request: Request, configs: dict[str, str | None] | None = None) -> tuple[_Kind, ConfigResource]:
     kind, name = _KINDS.get(request.path_params["kind"]), request.query_params.get("of", "")
     if kind is None or not name:
-        raise HTTPException(404, "Name a group, a broker or a subscription.")
+        raise HTTPException(404, "Name a group or a broker.")
     return kind, ConfigResource(kind.resource_type, name, configs)
 
 

@@ -191,10 +191,10 @@ def _how(was: PartitionView, now: PartitionView, alive: set[int]) -> str:
     """How the new leader got its role."""
     if now.leader is None:
         return "none"
-    if now.unclean_leader_epoch is not None and now.unclean_leader_epoch > was.leader_epoch:
+    if now.unclean_leader_epoch > was.leader_epoch:
         return "unclean"
     if now.leader not in (*was.isr, *was.eligible):
-        return "unclean" if now.unclean_leader_epoch is None else "compared"
+        return "compared"
     if was.leader is None:
         return "back"
     return "preferred" if now.leader == now.replicas[0] and was.leader in alive else "elected"

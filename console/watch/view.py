@@ -53,8 +53,8 @@ class PartitionView:
     log_ends: Mapping[int, int] = field(default_factory=dict)
     stale_leaders: tuple[int, ...] = ()
     """Brokers that still act as its leader, because they do not know of the new one yet."""
-    unclean_leader_epoch: int | None = None
-    """The epoch of the newest unclean election, or -1. None if the cluster does not report it."""
+    unclean_leader_epoch: int = -1
+    """The epoch of the newest unclean election, or -1."""
     faults: Mapping[int, str] = field(default_factory=dict)
     """What is wrong with a replica in a few words, by broker."""
 

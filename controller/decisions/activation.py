@@ -13,7 +13,6 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId, ControllerEpoch, NodeId, ProducerId
 from ...proto.metadata_pb2 import MetadataRecord
 from .brokers import broker_epoch_error
-from .features import finalized_level
 from .limits import PRODUCER_ID_BLOCK_SIZE
 from .result import ControllerResult, refused
 from .security import SECRET_BYTES, decide_credential
@@ -27,7 +26,7 @@ def decide_become_controller(
 ) -> ControllerResult:
     """Replaces the controller of a lower epoch. The same controller may send this twice.
 
-    The first one of all also names the cluster, and adds its first users (KIP-900).
+    The first controller of a new cluster also sets its id and its metadata.version, and adds its first users (KIP-900).
     """
     if command.controller_id < 0:
         return refused(ErrorCode.INVALID_REQUEST, f"controller id {command.controller_id} is below 0")
@@ -47,8 +46,7 @@ def decide_become_controller(
         changes = map(decide_credential, command.first_users)
         users = [change for change in changes if isinstance(change, MetadataRecord)]
         secret = command.proposed_secret if users and len(command.proposed_secret) == SECRET_BYTES else b""
-        level = finalized_level(version)
-        records += [cluster_record(command.proposed_cluster_id, secret=secret, metadata_version=level), *users]
+        records += [cluster_record(command.proposed_cluster_id, secret=secret, metadata_version=version), *users]
     records.append(controller_change_record(NodeId(command.controller_id), ControllerEpoch(command.controller_epoch)))
     return ControllerResult(tuple(records), CommandResponse())
 

@@ -23,16 +23,14 @@ from .result import ControllerResult, refused
 _ID_LENGTH = 16
 
 
-def decide_alter_partition(
-    image: MetadataImage, command: command_pb2.AlterPartitionCommand, version: int
-) -> ControllerResult:
+def decide_alter_partition(image: MetadataImage, command: command_pb2.AlterPartitionCommand) -> ControllerResult:
     """Changes the ISRs that may be changed."""
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
     if len(command.partitions) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
-    decision = _AlterPartition(image, BrokerId(command.broker_id), version)
+    decision = _AlterPartition(image, BrokerId(command.broker_id))
     outcomes = [decision.alter(entry) for entry in command.partitions]
     result = command_pb2.AlterPartitionResult(partitions=outcomes)
     return ControllerResult(tuple(decision.records), CommandResponse(alter_partition=result))
@@ -41,10 +39,9 @@ def decide_alter_partition(
 class _AlterPartition:
     """Decides the partitions of one command, one after another."""
 
-    def __init__(self, image: MetadataImage, sender: BrokerId, version: int) -> None:
+    def __init__(self, image: MetadataImage, sender: BrokerId) -> None:
         self._image = image
         self._sender = sender
-        self._version = version
         self._live = LiveBrokers.of(image)
         self._leaving = sender in self._live.leaving
         self._rules = TopicRules(image)
@@ -75,7 +72,6 @@ class _AlterPartition:
             partition,
             self._live,
             config,
-            self._version,
             election=Election.UNCLEAN if config.unclean_leader_election_enable else Election.ONLINE,
             isr=isr,
             leader_recovery_state=LeaderRecoveryState(entry.leader_recovery_state),

@@ -8,7 +8,6 @@ from ...cluster.image import MetadataImage, PartitionImage
 from ...proto.command_pb2 import ReplicaAssignment
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, PartitionEpoch, TopicId
-from .decision_version import EMPTY_REPLICAS_REMEMBERED
 from .result import ItemError
 
 
@@ -74,7 +73,7 @@ def assigned_replicas(assignments: Iterable[ReplicaAssignment]) -> list[tuple[Br
 
 
 def new_partition(
-    image: MetadataImage, topic_id: TopicId, partition: int, replicas: Sequence[BrokerId], version: int
+    image: MetadataImage, topic_id: TopicId, partition: int, replicas: Sequence[BrokerId]
 ) -> PartitionImage:
     """Returns a new partition. All active replicas are in sync, as there is nothing to copy. One must be active."""
     isr = tuple(replica for replica in replicas if image.is_active(replica))
@@ -87,7 +86,7 @@ def new_partition(
         leader=next((replica for replica in isr if not image.brokers[replica].in_maintenance), isr[0]),
         leader_epoch=image.first_leader_epoch,
         partition_epoch=PartitionEpoch(0),
-        empty_replicas=away if version >= EMPTY_REPLICAS_REMEMBERED else (),
+        empty_replicas=away,
         first_leader_epoch=image.first_leader_epoch,
     )
 

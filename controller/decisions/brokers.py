@@ -21,8 +21,6 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
-from ...cluster.broker import KNOWS_SHARE_GROUPS, KNOWS_WORKERS, REPORTS_LOGS
-from ...cluster.features import has_share_groups
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage
 from ...cluster.records import broker_change_record, unregister_broker_record
 from ...cluster.topic_config import TopicConfig
@@ -31,15 +29,6 @@ from ...proto.command_pb2 import CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId
 from ...proto.metadata_pb2 import MetadataRecord, RegisterBrokerRecord
-from .decision_version import (
-    EMPTY_REPLICAS_REMEMBERED,
-    FEATURES_FINALIZED,
-    LAST_COPIES_KEPT,
-    LOGS_COMPARED,
-    SECURITY_KEPT,
-    TRANSACTIONS_ANNOUNCED,
-    WORKERS_KNOWN,
-)
 from .election import Election, LiveBrokers, PartitionChange, TopicRules
 from .limits import BROKERS_MAX, ENDPOINTS_PER_BROKER_MAX, NAME_LENGTH_MAX
 from .result import ControllerResult, ItemError, refused
@@ -60,19 +49,16 @@ def broker_epoch_error(image: MetadataImage, broker_id: int, broker_epoch: int) 
     return None
 
 
-def decide_register_broker(
-    image: MetadataImage, command: command_pb2.RegisterBrokerCommand, version: int
-) -> ControllerResult:
+def decide_register_broker(image: MetadataImage, command: command_pb2.RegisterBrokerCommand) -> ControllerResult:
     """Registers a broker process. It may send the command again if it missed the response."""
     existing = image.brokers.get(BrokerId(command.broker_id))
-    error = _registration_error(image, command, existing) or _worker_error(image, command, existing, version)
+    error = _registration_error(image, command, existing) or _worker_error(image, command, existing)
     if error is not None:
         return refused(error.error_code, error.message)
     if existing is not None and existing.incarnation_id == command.incarnation_id:
         records = []
         amended = _registration_record(
             command,
-            version,
             existing.broker_epoch,
             fenced=existing.fenced,
             in_controlled_shutdown=existing.in_controlled_shutdown,
@@ -85,14 +71,13 @@ def decide_register_broker(
         error = _missing_folder_error(image, existing)
         if error is not None:
             return refused(error.error_code, error.message)
-    records = _records_of_new_incarnation(image, command, existing, version)
+    records = _records_of_new_incarnation(image, command, existing)
     # The epoch is the offset of the registration record. So it grows, and a broker knows when it has replayed it.
     broker_epoch = BrokerEpoch(image.end_offset + len(records))
-    worker_of = _worker_of(command, version)
+    worker_of = _worker_of(command)
     before = existing if existing is not None or worker_of is None else image.brokers.get(worker_of)
     registered = _registration_record(
         command,
-        version,
         broker_epoch,
         fenced=True,
         in_controlled_shutdown=False,
@@ -121,11 +106,11 @@ def _registration_error(
         )
     if existing is None and len(image.brokers) >= BROKERS_MAX:
         return ItemError(ErrorCode.POLICY_VIOLATION, f"a cluster has at most {BROKERS_MAX} brokers")
-    if image.has_security and not command.metadata_version:
+    if command.metadata_version < image.metadata_version:
         return ItemError(
             ErrorCode.UNSUPPORTED_VERSION,
-            f"broker {command.broker_id} has an older version of Klamm, which does not know the users, ACLs and quotas "
-            "of this cluster; start the version that the other brokers have",
+            f"broker {command.broker_id} has an older version of Klamm, which does not support metadata.version "
+            f"{image.metadata_version}; start the version that the other brokers have",
         )
     for broker in image.brokers.values():
         if broker.log_dir_id == command.log_dir_id and broker.broker_id != command.broker_id:
@@ -135,39 +120,18 @@ def _registration_error(
                 "a copied folder cannot serve as another broker's",
             )
     problem = _registration_problem(command)
-    return _older_version_error(image, command) if problem is None else ItemError(ErrorCode.INVALID_REQUEST, problem)
+    return None if problem is None else ItemError(ErrorCode.INVALID_REQUEST, problem)
 
 
-def _older_version_error(image: MetadataImage, command: command_pb2.RegisterBrokerCommand) -> ItemError | None:
-    if has_share_groups(image.metadata_version) and command.metadata_version < KNOWS_SHARE_GROUPS:
-        return ItemError(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"broker {command.broker_id} has an older version of Klamm, which does not know the share groups and "
-            "streams groups of this cluster; start the version that the other brokers have",
-        )
-    return None
-
-
-def _worker_of(command: command_pb2.RegisterBrokerCommand, version: int) -> BrokerId | None:
-    return BrokerId(command.worker_of) if version >= WORKERS_KNOWN and command.HasField("worker_of") else None
+def _worker_of(command: command_pb2.RegisterBrokerCommand) -> BrokerId | None:
+    return BrokerId(command.worker_of) if command.HasField("worker_of") else None
 
 
 def _worker_error(
-    image: MetadataImage, command: command_pb2.RegisterBrokerCommand, existing: BrokerRegistration | None, version: int
+    image: MetadataImage, command: command_pb2.RegisterBrokerCommand, existing: BrokerRegistration | None
 ) -> ItemError | None:
     """Replicas were placed by what is known of their brokers, so no registration may change that (rule 30)."""
-    broker_id, worker_of = BrokerId(command.broker_id), _worker_of(command, version)
-    if command.metadata_version < KNOWS_WORKERS and image.workers:
-        return ItemError(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"broker {broker_id} has an older version of Klamm, which does not know the workers of this cluster; start "
-            "the version that the other brokers have",
-        )
-    if worker_of is not None and (older := image.unaware_of_workers):
-        return ItemError(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"broker {older[0]} has an older version of Klamm, which does not know workers; upgrade it first",
-        )
+    broker_id, worker_of = BrokerId(command.broker_id), _worker_of(command)
     problem = None
     if existing is not None:
         if existing.worker_of != worker_of:
@@ -248,36 +212,30 @@ def _records_of_new_incarnation(
     image: MetadataImage,
     command: command_pb2.RegisterBrokerCommand,
     existing: BrokerRegistration | None,
-    version: int,
 ) -> list[MetadataRecord]:
     """Removes the broker from every ISR, and from the ELR if its data cannot be trusted (rule 19, KIP-966)."""
     broker_id = BrokerId(command.broker_id)
     same_disk = existing is not None and existing.log_dir_id == command.log_dir_id
     clean = existing is not None and same_disk and command.previous_broker_epoch == existing.broker_epoch
     # It was killed while the machine kept running, so its logs are complete: the kernel has everything it wrote.
-    whole = existing is not None and same_disk and _killed_epoch(command) == existing.broker_epoch
+    intact = existing is not None and same_disk and _killed_epoch(command) == existing.broker_epoch
     without = frozenset((broker_id,))
     live = LiveBrokers.of(image).without(without)
-    emptied = without if not same_disk and version >= EMPTY_REPLICAS_REMEMBERED else frozenset()
-    reports_logs = version >= LOGS_COMPARED and command.metadata_version >= REPORTS_LOGS
+    emptied: frozenset[BrokerId] = frozenset() if same_disk else without
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
         holds = broker_id in partition.isr or broker_id in partition.eligible_leader_replicas
         led_last = not same_disk and partition.last_known_leader == broker_id
         if not holds and not led_last and emptied.isdisjoint(partition.replicas):
             return None
-        others = [member for member in (*partition.isr, *partition.eligible_leader_replicas) if member != broker_id]
-        # If logs cannot be compared, the only holder of the data stays eligible, whatever happened to it. The
-        # alternative would be an unclean election of the same replica, or of a worse one.
-        has_rivals = bool(others) or (reports_logs and len(partition.replicas) > 1)
-        trusted = clean or whole or (same_disk and not has_rivals)
-        if trusted and broker_id not in partition.isr and version >= LOGS_COMPARED:
+        # A partition's only replica stays eligible whatever happened to it, because there is no log to compare it with.
+        trusted = clean or intact or (same_disk and len(partition.replicas) == 1)
+        if trusted and broker_id not in partition.isr:
             return None
         return PartitionChange(
             partition,
             live,
             config,
-            version,
             election=_online_election(config),
             isr=tuple(member for member in partition.isr if member != broker_id),
             lost=frozenset() if trusted else without,
@@ -294,7 +252,6 @@ def _killed_epoch(command: command_pb2.RegisterBrokerCommand) -> int | None:
 
 def _registration_record(
     command: command_pb2.RegisterBrokerCommand,
-    version: int,
     broker_epoch: BrokerEpoch,
     *,
     fenced: bool,
@@ -311,10 +268,9 @@ def _registration_record(
             fenced=fenced,
             in_controlled_shutdown=in_controlled_shutdown,
             log_dir_id=command.log_dir_id,
-            transaction_version=command.transaction_version if version >= TRANSACTIONS_ANNOUNCED else 0,
-            metadata_version=command.metadata_version if version >= SECURITY_KEPT else 0,
+            metadata_version=command.metadata_version,
             in_maintenance=in_maintenance,
-            worker_of=_worker_of(command, version),
+            worker_of=_worker_of(command),
         )
     )
 
@@ -324,16 +280,14 @@ def _registered(image: MetadataImage, records: list[MetadataRecord], broker_epoc
     return ControllerResult(tuple(records), CommandResponse(register_broker=result))
 
 
-def decide_fence_brokers(
-    image: MetadataImage, command: command_pb2.FenceBrokersCommand, version: int
-) -> ControllerResult:
+def decide_fence_brokers(image: MetadataImage, command: command_pb2.FenceBrokersCommand) -> ControllerResult:
     """Fences the brokers that are still registered under the given epoch, and ignores the others."""
     fenced = []
     for entry in command.brokers:
         broker = image.brokers.get(BrokerId(entry.broker_id))
         if broker is not None and broker.broker_epoch == entry.broker_epoch and not broker.fenced:
             fenced.append(broker)
-    records = _removal_records(image, frozenset(broker.broker_id for broker in fenced), version) if fenced else []
+    records = _removal_records(image, frozenset(broker.broker_id for broker in fenced)) if fenced else []
     for registration in {broker.broker_id: broker for broker in fenced}.values():
         records.append(
             broker_change_record(
@@ -346,9 +300,7 @@ def decide_fence_brokers(
     return ControllerResult(tuple(records), CommandResponse())
 
 
-def decide_unfence_broker(
-    image: MetadataImage, command: command_pb2.UnfenceBrokerCommand, version: int
-) -> ControllerResult:
+def decide_unfence_broker(image: MetadataImage, command: command_pb2.UnfenceBrokerCommand) -> ControllerResult:
     """Unfences a broker. It becomes leader of partitions without a leader if it is eligible, and has not restarted."""
     broker_id = BrokerId(command.broker_id)
     broker = image.brokers.get(broker_id)
@@ -357,7 +309,7 @@ def decide_unfence_broker(
     if broker.broker_epoch != command.broker_epoch:
         return refused(ErrorCode.STALE_BROKER_EPOCH)
     if broker.in_controlled_shutdown:
-        return refused(ErrorCode.INVALID_REQUEST, f"broker {broker_id} is shutting down; it has to register anew")
+        return refused(ErrorCode.INVALID_REQUEST, f"broker {broker_id} is shutting down; it has to register again")
     if not broker.fenced:
         return ControllerResult((), CommandResponse())
     live = LiveBrokers.of(image).with_active(broker_id)
@@ -365,16 +317,16 @@ def decide_unfence_broker(
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
         if partition.leader is not None or broker_id not in partition.replicas:
             return None
-        if version >= LOGS_COMPARED and live.must_be_compared(broker_id, partition):
+        if live.must_be_compared(broker_id, partition):
             return None
-        return PartitionChange(partition, live, config, version, election=_online_election(config))
+        return PartitionChange(partition, live, config, election=_online_election(config))
 
     unfenced = broker_change_record(broker_id, broker.broker_epoch, fenced=False, in_controlled_shutdown=False)
     return ControllerResult((unfenced, *_change_partitions(image, change)), CommandResponse())
 
 
 def decide_controlled_shutdown(
-    image: MetadataImage, command: command_pb2.ControlledShutdownCommand, version: int
+    image: MetadataImage, command: command_pb2.ControlledShutdownCommand
 ) -> ControllerResult:
     """Moves leaderships away from a broker, and removes it from ISRs, wherever another replica can lead (rule 26).
 
@@ -396,7 +348,7 @@ def decide_controlled_shutdown(
             if broker_id not in partition.isr:
                 continue
             isr = tuple(member for member in partition.isr if member != broker_id)
-            changed = PartitionChange(partition, live, rules.of(topic.name), version, isr=isr).build()
+            changed = PartitionChange(partition, live, rules.of(topic.name), isr=isr).build()
             if changed is not None and changed.leader is not None:
                 records.append(changed.to_record())
             else:
@@ -410,7 +362,7 @@ def decide_controlled_shutdown(
 
 
 def decide_set_broker_maintenance(
-    image: MetadataImage, command: command_pb2.SetBrokerMaintenanceCommand, version: int
+    image: MetadataImage, command: command_pb2.SetBrokerMaintenanceCommand
 ) -> ControllerResult:
     """Moves the leaderships away from a broker and its workers, which stay in sync; or lets them lead again.
 
@@ -419,9 +371,6 @@ def decide_set_broker_maintenance(
     """
     broker_id = BrokerId(command.broker_id)
     broker = image.brokers.get(broker_id)
-    if version < FEATURES_FINALIZED:
-        message = "the metadata have an older version; raise it first: klamm features upgrade"
-        return refused(ErrorCode.UNSUPPORTED_VERSION, message)
     if broker is None:
         return refused(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker_id} is not registered")
     meant = [
@@ -435,14 +384,12 @@ def decide_set_broker_maintenance(
     live, leaders = LiveBrokers.of(image.replay(changed, image.end_offset)), {each.broker_id for each in meant}
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
-        return PartitionChange(partition, live, config, version) if partition.leader in leaders else None
+        return PartitionChange(partition, live, config) if partition.leader in leaders else None
 
     return ControllerResult((*changed, *_change_partitions(image, change)), CommandResponse())
 
 
-def decide_unregister_broker(
-    image: MetadataImage, command: command_pb2.UnregisterBrokerCommand, version: int
-) -> ControllerResult:
+def decide_unregister_broker(image: MetadataImage, command: command_pb2.UnregisterBrokerCommand) -> ControllerResult:
     """Unregisters a broker that will not return. Its replicas stay assigned until they are reassigned.
 
     This is rejected while it holds the last copy of a partition, which nobody could lead then, even if it came back.
@@ -453,21 +400,19 @@ def decide_unregister_broker(
         return refused(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker_id} is not registered")
     if not broker.fenced:
         return refused(ErrorCode.INVALID_REQUEST, f"broker {broker_id} is alive; stop it before you unregister it")
-    held = _last_copies(image, broker_id) if version >= LAST_COPIES_KEPT else None
+    held = _last_copies(image, broker_id)
     if held is not None:
         return refused(
             ErrorCode.INVALID_REQUEST,
             f"broker {broker_id} holds the last copy of {held}. Start it again; if it is lost for good, reassign "
             "what it holds and elect leaders uncleanly, or delete these topics, and then unregister it",
         )
-    records = _removal_records(image, frozenset((broker_id,)), version, lost=True)
+    records = _removal_records(image, frozenset((broker_id,)), lost=True)
     records.append(unregister_broker_record(broker_id, broker.broker_epoch))
     return ControllerResult(tuple(records), CommandResponse())
 
 
-def _removal_records(
-    image: MetadataImage, gone: AbstractSet[BrokerId], version: int, *, lost: bool = False
-) -> list[MetadataRecord]:
+def _removal_records(image: MetadataImage, gone: AbstractSet[BrokerId], *, lost: bool = False) -> list[MetadataRecord]:
     """Removes brokers from every ISR, and with `lost` from the ELR too."""
     live = LiveBrokers.of(image).without(gone)
 
@@ -478,7 +423,6 @@ def _removal_records(
             partition,
             live,
             config,
-            version,
             election=_online_election(config),
             isr=tuple(member for member in partition.isr if member not in gone),
             lost=gone if lost else frozenset(),

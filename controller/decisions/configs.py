@@ -1,4 +1,4 @@
-"""Configuration of topics, brokers and groups, cluster-wide defaults, and subscriptions to client metrics (KIP-339).
+"""Changes the settings of topics, brokers and groups, and the cluster-wide defaults (KIP-339).
 
 Either all changes of a resource are made, or none. Two keys also change partitions. If min.insync.replicas changes, the
 eligible leader replicas of partitions that have a leader lose their meaning (KIP-966), and are cleared before the new
@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
-from ...cluster.client_metrics import CLIENT_METRICS_KEYS, MATCH, SUBSCRIPTIONS_MAX
 from ...cluster.config_key import ConfigKey
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
-from ...cluster.group_settings import GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX, KLAMM_GROUP_KEYS
+from ...cluster.group_settings import GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.partition import NO_EVIDENCE
 from ...cluster.records import (
@@ -28,11 +27,8 @@ from ...cluster.records import (
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     CLUSTER_ONLY_KEYS,
-    DEAD_LETTER_ENABLE,
-    THROTTLE_KEYS,
     TOPIC_CONFIG_KEYS,
     TopicConfig,
-    before_kafka_4_4,
     conflict,
     topic_name_error,
     validate_key,
@@ -42,7 +38,6 @@ from ...proto.command_pb2 import CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
-from .decision_version import FEW_NEAREST_KEYS, KAFKA_4_4, SHARE_GROUPS, THROTTLES_KNOWN
 from .election import Election, LiveBrokers, PartitionChange, TopicRules
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .result import ControllerResult, ItemError, refused
@@ -50,41 +45,24 @@ from .result import ControllerResult, ItemError, refused
 NEAREST_KEYS_MAX: Final = 10
 """Limit of unknown keys for which one command gets a suggestion, because finding one takes far longer than the rest."""
 
-_TOPIC_KEYS_BEFORE_4_4: Final = before_kafka_4_4(TOPIC_CONFIG_KEYS)
-_CLUSTER_KEYS_BEFORE_4_4: Final = before_kafka_4_4(CLUSTER_CONFIG_KEYS)
-_OLD_TOPIC_KEYS: Final = {name: key for name, key in _TOPIC_KEYS_BEFORE_4_4.items() if name not in THROTTLE_KEYS}
-_OLD_CLUSTER_KEYS: Final = {name: key for name, key in _CLUSTER_KEYS_BEFORE_4_4.items() if name not in THROTTLE_KEYS}
-_GROUP_KEYS_OF_KAFKA: Final = {name: key for name, key in GROUP_CONFIG_KEYS.items() if name not in KLAMM_GROUP_KEYS}
-_TOPIC_KEYS_SUGGESTED_AT_4_4: Final = {
-    name: key for name, key in TOPIC_CONFIG_KEYS.items() if name != DEAD_LETTER_ENABLE
-}
 _OPERATIONS: Final = frozenset(command_pb2.AlterConfigOperation.values())
 _NAME_LENGTH_MAX: Final = 1_000
-
-
-class _FreelyNamed(NamedTuple):
-    """A type of resource that exists as soon as it has a setting."""
-
-    word: str
-    keys: Mapping[str, ConfigKey]
-    count_max: int
-
-
-_FREELY_NAMED: Final[Mapping[int, _FreelyNamed]] = {
-    CONFIG_RESOURCE_GROUP: _FreelyNamed("group", GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX),
-    CONFIG_RESOURCE_CLIENT_METRICS: _FreelyNamed("subscription", CLIENT_METRICS_KEYS, SUBSCRIPTIONS_MAX),
-}
+_NO_CLIENT_METRICS: Final = ItemError(
+    ErrorCode.INVALID_REQUEST,
+    "Klamm does not collect metrics from clients (KIP-714), so it has no subscriptions to client metrics.",
+)
+_SCOPES: Final[Mapping[int, str]] = {CONFIG_RESOURCE_TOPIC: "topic", CONFIG_RESOURCE_GROUP: "group"}
 
 
 def decide_incremental_alter_configs(
-    image: MetadataImage, command: command_pb2.IncrementalAlterConfigsCommand, version: int
+    image: MetadataImage, command: command_pb2.IncrementalAlterConfigsCommand
 ) -> ControllerResult:
     """Sets and deletes keys, or replaces all of them. Each resource is decided separately."""
     if len(command.resources) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} resources in one request")
     records: list[MetadataRecord] = []
     outcomes = []
-    key_check = KeyCheck(version)
+    key_check = KeyCheck()
     counts = Counter(kind for kind, _ in image.configs)
     times_named = Counter((resource.resource_type, resource.resource_name) for resource in command.resources)
     for resource in command.resources:
@@ -111,58 +89,47 @@ def decide_incremental_alter_configs(
     response = CommandResponse(incremental_alter_configs=command_pb2.IncrementalAlterConfigsResult(resources=outcomes))
     if command.validate_only or not records:
         return ControllerResult((), response)
-    return ControllerResult(with_partition_records(image, records, version), response)
+    return ControllerResult(with_partition_records(image, records), response)
 
 
-def with_partition_records(
-    image: MetadataImage, records: list[MetadataRecord], version: int
-) -> tuple[MetadataRecord, ...]:
+def with_partition_records(image: MetadataImage, records: list[MetadataRecord]) -> tuple[MetadataRecord, ...]:
     """Returns records that change settings, between the changes of partitions that they cause."""
-    before, after = _partition_records(image, image.replay(records, image.end_offset), version)
+    before, after = _partition_records(image, image.replay(records, image.end_offset))
     return (*before, *records, *after)
 
 
 class KeyCheck:
     """Checks the keys and values of one command, and describes errors to the user."""
 
-    def __init__(self, version: int) -> None:
-        self.version: Final = version
+    def __init__(self) -> None:
         self._unknown = 0
 
     def known(self, resource_type: int, key: str) -> Mapping[str, ConfigKey]:
         """The keys that a resource of this type may have, as far as is needed to check `key`."""
-        of_topic = resource_type == CONFIG_RESOURCE_TOPIC
-        if resource_type == CONFIG_RESOURCE_GROUP and self.version < SHARE_GROUPS:
-            return _GROUP_KEYS_OF_KAFKA
-        if resource_type in _FREELY_NAMED:
-            return _FREELY_NAMED[resource_type].keys
-        if not of_topic and self.version >= KAFKA_4_4 and key not in CLUSTER_CONFIG_KEYS and is_dynamic(key):
-            return {key: dynamic_key(key)}
-        if self.version < THROTTLES_KNOWN:
-            return _OLD_TOPIC_KEYS if of_topic else _OLD_CLUSTER_KEYS
-        if self.version < KAFKA_4_4:
-            return _TOPIC_KEYS_BEFORE_4_4 if of_topic else _CLUSTER_KEYS_BEFORE_4_4
-        if of_topic and self.version < SHARE_GROUPS and key != DEAD_LETTER_ENABLE:
-            return _TOPIC_KEYS_SUGGESTED_AT_4_4
-        return TOPIC_CONFIG_KEYS if of_topic else CLUSTER_CONFIG_KEYS
+        if resource_type == CONFIG_RESOURCE_TOPIC:
+            return TOPIC_CONFIG_KEYS
+        if resource_type == CONFIG_RESOURCE_GROUP:
+            return GROUP_CONFIG_KEYS
+        return {key: dynamic_key(key)} if key not in CLUSTER_CONFIG_KEYS and is_dynamic(key) else CLUSTER_CONFIG_KEYS
 
     def problem(self, key: str, value: str, resource_type: int = CONFIG_RESOURCE_TOPIC) -> str | None:
         """Returns the error message, or None."""
         known = self.known(resource_type, key)
         if key not in known:
             self._unknown += 1
-            if self._unknown > NEAREST_KEYS_MAX and self.version >= FEW_NEAREST_KEYS:
+            if self._unknown > NEAREST_KEYS_MAX:
                 return f"Unknown configuration {key[:80]!r}"
-        scope = "topic" if resource_type == CONFIG_RESOURCE_TOPIC else "cluster-wide"
-        named = _FREELY_NAMED.get(resource_type)
-        return validate_key(known, scope if named is None else named.word, key, value)
+        return validate_key(known, _SCOPES.get(resource_type, "cluster-wide"), key, value)
 
 
 def _changes(
     image: MetadataImage, resource: command_pb2.AlterConfigsResource, key_check: KeyCheck
 ) -> list[MetadataRecord] | ItemError:
     key = (int(resource.resource_type), resource.resource_name)
-    error = _resource_error(image, resource, key_check.version)
+    error = _resource_error(
+        image,
+        resource,
+    )
     if error is not None:
         return error
     stored = image.configs.get(key, {})
@@ -200,31 +167,27 @@ def _within_count(
     resource: command_pb2.AlterConfigsResource,
     counts: Counter[int],
 ) -> list[MetadataRecord] | ItemError:
-    """Refuses the first setting of a resource if too many of its type have some. Otherwise adds it to `counts`."""
+    """Refuses the first setting of a group if too many groups have settings. Otherwise adds the group to `counts`."""
     kind = resource.resource_type
-    named = _FREELY_NAMED.get(kind)
-    if (
-        named is None
-        or isinstance(changes, ItemError)
-        or not changes
-        or (kind, resource.resource_name) in image.configs
-    ):
+    is_new_group = kind == CONFIG_RESOURCE_GROUP and (kind, resource.resource_name) not in image.configs
+    if not is_new_group or isinstance(changes, ItemError) or not changes:
         return changes
-    if counts[kind] >= named.count_max:
-        message = f"at most {named.count_max} {named.word}s may have settings; delete those that are no longer needed"
+    if counts[kind] >= GROUPS_WITH_SETTINGS_MAX:
+        message = f"at most {GROUPS_WITH_SETTINGS_MAX} groups may have settings; delete those that are no longer needed"
         return ItemError(ErrorCode.POLICY_VIOLATION, message)
     counts[kind] += 1
     return changes
 
 
-def _resource_error(image: MetadataImage, resource: command_pb2.AlterConfigsResource, version: int) -> ItemError | None:
+def _resource_error(image: MetadataImage, resource: command_pb2.AlterConfigsResource) -> ItemError | None:
     name = resource.resource_name
-    if resource.resource_type in _FREELY_NAMED and version >= KAFKA_4_4:
+    if resource.resource_type == CONFIG_RESOURCE_CLIENT_METRICS:
+        return _NO_CLIENT_METRICS
+    if resource.resource_type == CONFIG_RESOURCE_GROUP:
         if 0 < len(name) <= _NAME_LENGTH_MAX:
             return None
-        word = _FREELY_NAMED[resource.resource_type].word
         return ItemError(
-            ErrorCode.INVALID_REQUEST, f"The name of a {word} must have 1 to {_NAME_LENGTH_MAX} characters."
+            ErrorCode.INVALID_REQUEST, f"The name of a group must have 1 to {_NAME_LENGTH_MAX} characters."
         )
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:
         if name in image.topics:
@@ -241,12 +204,7 @@ def _resource_error(image: MetadataImage, resource: command_pb2.AlterConfigsReso
         if BrokerId(int(name)) not in image.brokers:
             return ItemError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"No broker with id {name} found.")
         return None
-    if version >= KAFKA_4_4:
-        return ItemError(
-            ErrorCode.INVALID_REQUEST, f"No settings of resource type {resource.resource_type} are stored."
-        )
-    message = f"Settings of topics and brokers can be changed, but not those of resource type {resource.resource_type}."
-    return ItemError(ErrorCode.INVALID_REQUEST, message)
+    return ItemError(ErrorCode.INVALID_REQUEST, f"No settings of resource type {resource.resource_type} are stored.")
 
 
 def _new_value(
@@ -266,7 +224,7 @@ def _new_value(
     if operation == command_pb2.ALTER_CONFIG_DELETE:
         return None  # even for an unknown key: Kafka's tools always remove throttles
     if not config.HasField("value"):
-        return ItemError(ErrorCode.INVALID_REQUEST, f"configuration {name} is to be set and has no value")
+        return ItemError(ErrorCode.INVALID_REQUEST, f"configuration {name} needs a value")
     value, known = config.value, key_check.known(kind, name)
     if kind == CONFIG_RESOURCE_BROKER and name in known:
         problem = scope_error(name, of_cluster=not resource.resource_name)
@@ -281,9 +239,7 @@ def _new_value(
             )
         value = _combined(stored.get(name, key.default or ""), value, operation)
     problem = key_check.problem(name, value, kind)
-    is_request = kind == CONFIG_RESOURCE_CLIENT_METRICS and name != MATCH  # Kafka's choice of errors
-    error = ErrorCode.INVALID_REQUEST if is_request else ErrorCode.INVALID_CONFIG
-    return value if problem is None else ItemError(error, problem)
+    return value if problem is None else ItemError(ErrorCode.INVALID_CONFIG, problem)
 
 
 def _combined(current: str, value: str, operation: int) -> str:
@@ -302,9 +258,7 @@ def _combined(current: str, value: str, operation: int) -> str:
     return ",".join(left)
 
 
-def _partition_records(
-    image: MetadataImage, after: MetadataImage, version: int
-) -> tuple[list[MetadataRecord], list[MetadataRecord]]:
+def _partition_records(image: MetadataImage, after: MetadataImage) -> tuple[list[MetadataRecord], list[MetadataRecord]]:
     """Returns the partition changes that must precede the new settings, and those that must follow them."""
     cleared: list[MetadataRecord] = []
     elected: list[MetadataRecord] = []
@@ -316,28 +270,28 @@ def _partition_records(
             continue
         old, new = old_rules.of(topic.name), new_rules.of(topic.name)
         if old.min_insync_replicas != new.min_insync_replicas:
-            cleared.extend(_cleared(topic, live, new, version))
+            cleared.extend(_cleared(topic, live, new))
         if new.unclean_leader_election_enable and not old.unclean_leader_election_enable:
-            elected.extend(_elected(topic, live, new, version))
+            elected.extend(_elected(topic, live, new))
     return cleared, elected
 
 
-def _cleared(topic: TopicImage, live: LiveBrokers, config: TopicConfig, version: int) -> list[MetadataRecord]:
+def _cleared(topic: TopicImage, live: LiveBrokers, config: TopicConfig) -> list[MetadataRecord]:
     records = []
     for partition in topic.partitions:
         # Without a leader nothing is committed, whatever the setting, so the ELR stays valid.
         if (partition.eligible_leader_replicas or partition.evidence != NO_EVIDENCE) and partition.leader is not None:
-            changed = PartitionChange(partition, live, config, version, eligible_leader_replicas=()).build()
+            changed = PartitionChange(partition, live, config, eligible_leader_replicas=()).build()
             if changed is not None:
                 records.append(changed.to_record())
     return records
 
 
-def _elected(topic: TopicImage, live: LiveBrokers, config: TopicConfig, version: int) -> list[MetadataRecord]:
+def _elected(topic: TopicImage, live: LiveBrokers, config: TopicConfig) -> list[MetadataRecord]:
     records = []
     for partition in topic.partitions:
         if partition.leader is None:
-            changed = PartitionChange(partition, live, config, version, election=Election.UNCLEAN).build()
+            changed = PartitionChange(partition, live, config, election=Election.UNCLEAN).build()
             if changed is not None:
                 records.append(changed.to_record())
     return records

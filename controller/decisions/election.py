@@ -24,7 +24,6 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final, Protocol, TypeVar
 
-from ...cluster.broker import REPORTS_LOGS
 from ...cluster.image import LeaderRecoveryState, MetadataImage, PartitionImage, TopicImage
 from ...cluster.partition import NO_EVIDENCE, NO_LEADER_EPOCH, ElectionEvidence, broker_ids
 from ...cluster.topic_config import TopicConfig
@@ -32,7 +31,6 @@ from ...proto import command_pb2
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId
 from ...proto.metadata_pb2 import MetadataRecord
-from .decision_version import LATE_ELIGIBLE_REPLICAS_HEEDED, LOGS_COMPARED, REASSIGNMENTS_ENDED_BY_ELECTIONS
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .result import ControllerResult, ItemError, refused
 
@@ -55,7 +53,7 @@ class LiveBrokers:
     leaving: frozenset[BrokerId]  # in controlled shutdown: may go on leading if there is no other replica
     in_maintenance: frozenset[BrokerId] = frozenset()  # lead only if there is no other replica
     workers: Mapping[BrokerId, BrokerId] = field(default_factory=dict)  # with the broker that has started each
-    reporting: Mapping[BrokerId, BrokerEpoch] = field(default_factory=dict)  # registered, and describe their logs
+    broker_epochs: Mapping[BrokerId, BrokerEpoch] = field(default_factory=dict)  # of all registered brokers
     metadata_end_offset: int = 0
 
     @classmethod
@@ -69,17 +67,17 @@ class LiveBrokers:
             ),
             in_maintenance=frozenset(broker.broker_id for broker in brokers if broker.in_maintenance),
             workers=image.workers,
-            reporting={each.broker_id: each.broker_epoch for each in brokers if each.metadata_version >= REPORTS_LOGS},
+            broker_epochs={each.broker_id: each.broker_epoch for each in brokers},
             metadata_end_offset=image.end_offset,
         )
 
     def has_restarted(self, replica: BrokerId, partition: PartitionImage) -> bool:
         """True if this broker may have registered since the partition's ISR became too small."""
-        return self.reporting.get(replica, -1) >= partition.evidence.eligible_since_offset
+        return self.broker_epochs.get(replica, -1) >= partition.evidence.eligible_since_offset
 
     def must_be_compared(self, replica: BrokerId, partition: PartitionImage) -> bool:
         """True if this member of the ELR may lead only once its log was compared with the others."""
-        if replica not in self.reporting or len(partition.replicas) == 1:
+        if replica not in self.broker_epochs or len(partition.replicas) == 1:
             return False
         if partition.evidence.is_deposed:
             return True
@@ -90,7 +88,7 @@ class LiveBrokers:
     def can_depose(self, partition: PartitionImage) -> bool:
         """True if it has a leader, and a comparison of the logs would find the next one."""
         holders = (*partition.isr, *partition.eligible_leader_replicas)
-        return partition.leader in self.active and all(replica in self.reporting for replica in holders)
+        return partition.leader in self.active and all(replica in self.broker_epochs for replica in holders)
 
     def node_count(self, replicas: Sequence[BrokerId]) -> int:
         """Workers of one broker count once. Two of them hold a partition while it moves between them (rule 30)."""
@@ -131,7 +129,6 @@ class PartitionChange:
     partition: PartitionImage
     live: LiveBrokers  # as of after the change
     config: TopicConfig
-    version: int  # the decision version
     election: Election = Election.ONLINE
     isr: tuple[BrokerId, ...] | None = None
     eligible_leader_replicas: tuple[BrokerId, ...] | None = None
@@ -168,17 +165,16 @@ class PartitionChange:
         )
         if self.lost:
             target.isr = tuple(member for member in target.isr if member not in self.lost)
-        may_remove = self._may_remove(target)
-        target.complete_reassignment(may_remove)
+        # Until a target is known to be intact, the old replicas may have the only undamaged copy (rule 39).
+        target.complete_reassignment(may_remove=self.has_intact_target)
         self._set_elr(target)
         self._elect(target)
-        if self.version >= REASSIGNMENTS_ENDED_BY_ELECTIONS:
-            target.complete_reassignment(may_remove)
+        target.complete_reassignment(may_remove=self.has_intact_target)
         last_known_leader = self._next_last_known_leader(target)
         empty_replicas = tuple(
             replica for replica in target.replicas if self._is_empty(replica) and replica not in target.isr
         )
-        if self.version >= LOGS_COMPARED and not target.is_unclean:
+        if not target.is_unclean:
             self._set_evidence(target)
         is_same = last_known_leader == old.last_known_leader and empty_replicas == old.empty_replicas
         if is_same and target.equals(old) and not target.is_unclean:
@@ -187,7 +183,6 @@ class PartitionChange:
         removed = not set(old.replicas) <= set(target.replicas)
         bump = target.leader != old.leader or removed or self.new_leader_epoch or target.is_unclean
         leader_epoch = LeaderEpoch(old.leader_epoch + bump)
-        is_unclean = target.is_unclean and self.version >= LOGS_COMPARED
         return PartitionImage(
             topic_id=old.topic_id,
             partition=old.partition,
@@ -204,17 +199,11 @@ class PartitionChange:
             last_known_leader=last_known_leader,
             empty_replicas=empty_replicas,
             first_leader_epoch=old.first_leader_epoch,
-            unclean_leader_epoch=leader_epoch if is_unclean else old.unclean_leader_epoch,
+            unclean_leader_epoch=leader_epoch if target.is_unclean else old.unclean_leader_epoch,
             uncompared_replicas=target.uncompared_replicas,
             conflicting_replicas=target.conflicting_replicas,
             evidence=target.evidence,
         )
-
-    def _may_remove(self, target: _Target) -> bool:
-        """True if the old replicas may be removed. They may have the only undamaged copy of the log (rule 39)."""
-        if self.has_intact_target or self.version < LOGS_COMPARED:
-            return True
-        return not all(replica in self.live.reporting for replica in target.target_replicas)  # an older one cannot say
 
     def _set_evidence(self, target: _Target) -> None:
         """Keeps what the next comparison of logs needs. An unclean election makes all of it void."""
@@ -322,13 +311,12 @@ class PartitionChange:
 
     def _must_be_compared(self, replica: BrokerId, target: _Target) -> bool:
         is_alone = len(target.replicas) == 1  # as after a cancelled reassignment
-        return self.version >= LOGS_COMPARED and not is_alone and self.live.must_be_compared(replica, self.partition)
+        return not is_alone and self.live.must_be_compared(replica, self.partition)
 
     def _elect_unclean(self, target: _Target) -> None:
-        active = [replica for replica in target.replicas if replica in self.live.active]
-        is_compared = self.version >= LOGS_COMPARED and len(target.replicas) > 1
-        if active and not (is_compared and any(replica in self.live.reporting for replica in active)):
-            target.impose(self.likely_best(active))
+        """Elects a partition's only replica. Among several, the active controller compares the logs first."""
+        if len(target.replicas) == 1 and target.replicas[0] in self.live.active:
+            target.impose(target.replicas[0])
 
     def likely_best(self, replicas: Sequence[BrokerId]) -> BrokerId:
         """The one of these replicas that is likely to have the most records, if no log is known.
@@ -376,7 +364,7 @@ class _Target:
             self.isr = (leader,)  # alone, because no other replica is known to agree with it
             self.leader_recovery_state = LeaderRecoveryState.RECOVERING
 
-    def complete_reassignment(self, may_remove: bool) -> None:
+    def complete_reassignment(self, *, may_remove: bool) -> None:
         """Completes the reassignment if every target replica is in the ISR (KIP-455)."""
         if not self.adding_replicas and not self.removing_replicas:
             self.target_replicas = ()
@@ -436,7 +424,9 @@ def named_partitions(
 def unchanged_brokers(command: command_pb2.ElectByLogsCommand, live: LiveBrokers) -> frozenset[BrokerId]:
     """The brokers that are active, and have not registered again since their logs were compared."""
     return live.active.intersection(
-        each.broker_id for each in command.brokers if live.reporting.get(BrokerId(each.broker_id)) == each.broker_epoch
+        each.broker_id
+        for each in command.brokers
+        if live.broker_epochs.get(BrokerId(each.broker_id)) == each.broker_epoch
     )
 
 
@@ -452,7 +442,7 @@ def elect_by_logs(
     uncompared = broker_ids(result.uncompared_replicas)
     if result.unclean:
         has_come = any(each in change.live.active for each in partition.eligible_leader_replicas if each in uncompared)
-        if has_come and change.version >= LATE_ELIGIBLE_REPLICAS_HEEDED:
+        if has_come:
             return None
         change.imposed_leader = isr[0]
         return change.build()
@@ -466,9 +456,7 @@ def elect_by_logs(
     return change.build()
 
 
-def decide_elect_leaders(
-    image: MetadataImage, command: command_pb2.ElectLeadersCommand, version: int
-) -> ControllerResult:
+def decide_elect_leaders(image: MetadataImage, command: command_pb2.ElectLeadersCommand) -> ControllerResult:
     """Elects preferred leaders; or, for partitions without one, leaders that may lack committed records (KIP-460)."""
     if command.election_type not in (command_pb2.ELECTION_PREFERRED, command_pb2.ELECTION_UNCLEAN):
         return refused(ErrorCode.INVALID_REQUEST, f"unknown election type {command.election_type}")
@@ -477,14 +465,11 @@ def decide_elect_leaders(
     if len(command.partitions) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
     unclean = command.election_type == command_pb2.ELECTION_UNCLEAN
-    if command.HasField("leader") and version >= LOGS_COMPARED and (command.all_partitions or not unclean):
+    if command.HasField("leader") and (command.all_partitions or not unclean):
         return refused(
             ErrorCode.INVALID_REQUEST, "a leader can be named only in an unclean election of named partitions"
         )
-    if command.HasField("leader") and version < LOGS_COMPARED:
-        message = "the metadata have an older version, in which no leader can be named; run: klamm features upgrade"
-        return refused(ErrorCode.UNSUPPORTED_VERSION, message)
-    elector = _Elector(image, command, version)
+    elector = _Elector(image, command)
     outcomes: list[command_pb2.PartitionOutcome] = []
     if command.all_partitions:
         for topic, partition in image.partitions():
@@ -523,19 +508,18 @@ def _outcome(topic_name: str, partition: int, error: ItemError | None) -> comman
 class _Elector:
     """The elections of one command, which name each partition once."""
 
-    def __init__(self, image: MetadataImage, command: command_pb2.ElectLeadersCommand, version: int) -> None:
+    def __init__(self, image: MetadataImage, command: command_pb2.ElectLeadersCommand) -> None:
         self._live = LiveBrokers.of(image)
         self._rules = TopicRules(image)
         self._is_unclean = command.election_type == command_pb2.ELECTION_UNCLEAN
         self._leader = BrokerId(command.leader) if command.HasField("leader") else None
         self._best_logs = {(each.topic_id, each.partition): each for each in command.best_logs.partitions}
         self._heard = unchanged_brokers(command.best_logs, self._live)
-        self._version = version
         self.records: list[MetadataRecord] = []
 
     def elect(self, topic: TopicImage, partition: PartitionImage) -> ItemError | None:
         """Adds the record of a change, or returns the reason why there is none."""
-        change = PartitionChange(partition, self._live, self._rules.of(topic.name), self._version)
+        change = PartitionChange(partition, self._live, self._rules.of(topic.name))
         if self._leader is not None:
             changed = self._impose(change, self._leader)
         else:

@@ -18,23 +18,20 @@ from ...proto.errors import ErrorCode, KafkaConfigurationError
 from ...proto.metadata_pb2 import MetadataRecord
 from .brokers import broker_epoch_error
 from .configs import with_partition_records
-from .decision_version import KAFKA_4_4
 from .result import ControllerResult, refused
 
 
-def decide_broker_file(image: MetadataImage, command: command_pb2.BrokerFileCommand, version: int) -> ControllerResult:
+def decide_broker_file(image: MetadataImage, command: command_pb2.BrokerFileCommand) -> ControllerResult:
     """Replaces the settings of one broker."""
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
-    return _decide(image, str(command.broker_id), OF_A_BROKER, command.settings, version)
+    return _decide(image, str(command.broker_id), OF_A_BROKER, command.settings)
 
 
-def decide_controller_file(
-    image: MetadataImage, command: command_pb2.ControllerFileCommand, version: int
-) -> ControllerResult:
+def decide_controller_file(image: MetadataImage, command: command_pb2.ControllerFileCommand) -> ControllerResult:
     """Replaces the settings of the controller that was active before."""
-    return _decide(image, CONTROLLER_FILE_NAME, OF_A_CONTROLLER, command.settings, version)
+    return _decide(image, CONTROLLER_FILE_NAME, OF_A_CONTROLLER, command.settings)
 
 
 def file_records(image: MetadataImage, file_name: str, settings: Mapping[str, str]) -> list[MetadataRecord]:
@@ -52,13 +49,11 @@ def file_records(image: MetadataImage, file_name: str, settings: Mapping[str, st
 
 
 def _decide(
-    image: MetadataImage, file_name: str, definition: ConfigDefinition, settings: Mapping[str, str], version: int
+    image: MetadataImage, file_name: str, definition: ConfigDefinition, settings: Mapping[str, str]
 ) -> ControllerResult:
-    if version < KAFKA_4_4:
-        return refused(ErrorCode.UNSUPPORTED_VERSION, "metadata.version is too low for settings from files")
     try:
         texts = given_texts(definition, definition.resolve(dict(settings)))
     except KafkaConfigurationError:  # its words may change between versions, and decisions must not
         return refused(ErrorCode.INVALID_CONFIG, "the settings of the file are not valid")
     records = file_records(image, file_name, texts)
-    return ControllerResult(with_partition_records(image, records, version) if records else (), CommandResponse())
+    return ControllerResult(with_partition_records(image, records) if records else (), CommandResponse())

@@ -14,9 +14,7 @@ from .election import LiveBrokers, PartitionChange, TopicRules, elect_by_logs, n
 from .result import ControllerResult
 
 
-def decide_elect_by_logs(
-    image: MetadataImage, command: command_pb2.ElectByLogsCommand, version: int
-) -> ControllerResult:
+def decide_elect_by_logs(image: MetadataImage, command: command_pb2.ElectByLogsCommand) -> ControllerResult:
     """Gives partitions without a leader the ISR that the comparison has found."""
     live, rules = LiveBrokers.of(image), TopicRules(image)
     heard = unchanged_brokers(command, live)
@@ -24,21 +22,19 @@ def decide_elect_by_logs(
     for topic, partition, entry in named_partitions(image, command.partitions):
         config = rules.of(topic.name)
         if config.unclean_leader_election_enable or not entry.unclean:
-            changed = elect_by_logs(PartitionChange(partition, live, config, version), entry, heard)
+            changed = elect_by_logs(PartitionChange(partition, live, config), entry, heard)
             if changed is not None:
                 records.append(changed.to_record())
     return ControllerResult(tuple(records), CommandResponse())
 
 
-def decide_depose_leaders(
-    image: MetadataImage, command: command_pb2.DeposeLeadersCommand, version: int
-) -> ControllerResult:
+def decide_depose_leaders(image: MetadataImage, command: command_pb2.DeposeLeadersCommand) -> ControllerResult:
     """Leaves partitions without a leader until their logs are compared."""
     live, rules = LiveBrokers.of(image), TopicRules(image)
     records: list[MetadataRecord] = []
     for topic, partition, entry in named_partitions(image, command.partitions):
         if entry.partition_epoch == partition.partition_epoch and live.can_depose(partition):
-            changed = PartitionChange(partition, live, rules.of(topic.name), version, isr=(), deposes=True).build()
+            changed = PartitionChange(partition, live, rules.of(topic.name), isr=(), deposes=True).build()
             if changed is not None:
                 records.append(changed.to_record())
     return ControllerResult(tuple(records), CommandResponse())

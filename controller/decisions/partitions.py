@@ -12,19 +12,18 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
 from .assignments import assigned_replicas, assignments_error, new_partition
-from .decision_version import KAFKA_4_4
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .placement import ReplicaPlacer, replication_factor_error
 from .result import ControllerResult, ItemError, refused
 
 
 def decide_create_partitions(
-    image: MetadataImage, command: command_pb2.CreatePartitionsCommand, seed: int, version: int
+    image: MetadataImage, command: command_pb2.CreatePartitionsCommand, seed: int
 ) -> ControllerResult:
     """Increases the number of partitions of topics. Each topic is decided separately."""
     if len(command.topics) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} topics in one request")
-    growth = _Growth(image, command, seed, version)
+    growth = _Growth(image, command, seed)
     outcomes = []
     for topic in command.topics:
         outcomes.append(growth.grow(topic))
@@ -40,12 +39,9 @@ def decide_create_partitions(
 class _Growth:
     """Decides the topics of one command, one after another."""
 
-    def __init__(
-        self, image: MetadataImage, command: command_pb2.CreatePartitionsCommand, seed: int, version: int
-    ) -> None:
+    def __init__(self, image: MetadataImage, command: command_pb2.CreatePartitionsCommand, seed: int) -> None:
         self._image = image
         self._seed = seed
-        self._version = version
         self._times_named = Counter(topic.name for topic in command.topics)
         self._placer: ReplicaPlacer | None = None
         self.records: list[MetadataRecord] = []
@@ -102,17 +98,14 @@ class _Growth:
             return replicas
         first = len(topic.partitions)
         for partition, brokers in enumerate(replicas, first):
-            self.records.append(
-                new_partition(self._image, topic.topic_id, partition, brokers, self._version).to_record()
-            )
+            self.records.append(new_partition(self._image, topic.topic_id, partition, brokers).to_record())
         return None
 
     def _replication_factor(self, topic: TopicImage) -> int:
         """That of the first partition. During its reassignment, the larger of the old and the new one: it may still be
         cancelled, and nothing gives more replicas to the new partitions afterwards."""
         first = topic.partitions[0]
-        target = len(first.target_replicas) if self._version >= KAFKA_4_4 else 0
-        return max(first.replication_factor, target)
+        return max(first.replication_factor, len(first.target_replicas))
 
     def _assigned(
         self, topic: TopicImage, wanted: command_pb2.CreatePartitionsTopic
@@ -133,7 +126,7 @@ class _Growth:
         self, topic: TopicImage, wanted: command_pb2.CreatePartitionsTopic
     ) -> list[tuple[BrokerId, ...]] | ItemError:
         if self._placer is None:
-            self._placer = ReplicaPlacer(self._image, self._seed, self._version)
+            self._placer = ReplicaPlacer(self._image, self._seed)
         replication_factor = self._replication_factor(topic)
         error = replication_factor_error(replication_factor, self._placer)
         if error is not None:

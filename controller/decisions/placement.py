@@ -21,7 +21,6 @@ from dataclasses import dataclass
 from ...cluster.image import MetadataImage, PartitionImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
-from .decision_version import ABSENT_BROKERS_TAKEN
 from .result import ItemError
 from .seeded_random import SeededRandom
 
@@ -45,8 +44,7 @@ class _Candidate:
 class ReplicaPlacer:
     """Places the partitions of several topics. Those of earlier topics count for the later ones."""
 
-    def __init__(self, image: MetadataImage, seed: int, version: int) -> None:
-        self.takes_brokers_that_are_away = version >= ABSENT_BROKERS_TAKEN
+    def __init__(self, image: MetadataImage, seed: int) -> None:
         self._random = SeededRandom(seed)
         preferred = _preferred_leaders(image)
         nodes: dict[BrokerId, list[BrokerId]] = {}
@@ -63,7 +61,6 @@ class ReplicaPlacer:
                 len(nodes[broker.node_id]),
             )
             for broker in image.brokers.values()
-            if broker.active or self.takes_brokers_that_are_away
         ]
 
     @property
@@ -139,11 +136,10 @@ def replication_factor_error(replication_factor: int, placer: ReplicaPlacer) -> 
             "controlled shutdown.",
         )
     if replication_factor > placer.broker_count:
-        counted = "registered" if placer.takes_brokers_that_are_away else "live"
         return ItemError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
             f"Unable to replicate the partition {replication_factor} time(s): The target replication factor of "
-            f"{replication_factor} cannot be reached because only {placer.broker_count} broker(s) are {counted}.",
+            f"{replication_factor} cannot be reached because only {placer.broker_count} broker(s) are registered.",
         )
     return None
 

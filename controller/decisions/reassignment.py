@@ -28,19 +28,18 @@ from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
 from .assignments import replicas_error
 from .brokers import broker_epoch_error
-from .decision_version import EMPTY_REPLICAS_REMEMBERED, LOGS_COMPARED
 from .election import Election, LiveBrokers, PartitionChange, TopicRules, named_partitions
 from .limits import ENTRIES_PER_COMMAND_MAX
 from .result import ControllerResult, ItemError, refused
 
 
 def decide_alter_partition_reassignments(
-    image: MetadataImage, command: command_pb2.AlterPartitionReassignmentsCommand, version: int
+    image: MetadataImage, command: command_pb2.AlterPartitionReassignmentsCommand
 ) -> ControllerResult:
     """Starts, changes and cancels reassignments. Each partition is decided separately."""
     if len(command.partitions) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
-    reassignment = _Reassignment(image, command, version)
+    reassignment = _Reassignment(image, command)
     outcomes = []
     for entry in command.partitions:
         error = reassignment.alter(entry)
@@ -57,12 +56,9 @@ def decide_alter_partition_reassignments(
 
 
 def decide_complete_reassignments(
-    image: MetadataImage, command: command_pb2.CompleteReassignmentsCommand, version: int
+    image: MetadataImage, command: command_pb2.CompleteReassignmentsCommand
 ) -> ControllerResult:
     """Completes the reassignments that have only waited for a whole target. The metadata tell the sender."""
-    if version < LOGS_COMPARED:
-        message = "the metadata have an older version; raise it first: klamm features upgrade"
-        return refused(ErrorCode.UNSUPPORTED_VERSION, message)
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
@@ -72,7 +68,7 @@ def decide_complete_reassignments(
     records: list[MetadataRecord] = []
     for topic, partition, entry in named_partitions(image, command.partitions):
         if entry.partition_epoch == partition.partition_epoch and command.broker_id in partition.target_replicas:
-            changed = PartitionChange(partition, live, rules.of(topic.name), version, has_intact_target=True).build()
+            changed = PartitionChange(partition, live, rules.of(topic.name), has_intact_target=True).build()
             if changed is not None:
                 records.append(changed.to_record())
     return ControllerResult(tuple(records), CommandResponse())
@@ -81,13 +77,9 @@ def decide_complete_reassignments(
 class _Reassignment:
     """Decides the partitions of one command, one after another."""
 
-    def __init__(
-        self, image: MetadataImage, command: command_pb2.AlterPartitionReassignmentsCommand, version: int
-    ) -> None:
+    def __init__(self, image: MetadataImage, command: command_pb2.AlterPartitionReassignmentsCommand) -> None:
         self._image = image
         self._keep_replication_factor = command.keep_replication_factor
-        self._keeps_last_copies = command.keeps_last_copies
-        self._version = version
         self._live = LiveBrokers.of(image)
         self._rules = TopicRules(image)
         self._seen: set[tuple[str, int]] = set()
@@ -143,12 +135,11 @@ class _Reassignment:
             partition,
             self._live,
             config,
-            self._version,
             replicas=replicas,
             adding_replicas=tuple(replica for replica in replicas if replica not in original),
             removing_replicas=removing,
             target_replicas=target,
-            emptied=newcomers if self._version >= EMPTY_REPLICAS_REMEMBERED else frozenset(),
+            emptied=newcomers,
         )
 
     def _cancel(
@@ -166,7 +157,7 @@ class _Reassignment:
         fit = any(replica in eligible and replica in self._live.active for replica in original)
         unfit = not fit and not isr and partition.leader is not None
         holders = set(partition.last_holders)
-        loses_all = self._keeps_last_copies and bool(holders) and holders.isdisjoint(original)
+        loses_all = bool(holders) and holders.isdisjoint(original)
         if (unfit or loses_all) and not config.unclean_leader_election_enable:
             return ItemError(
                 ErrorCode.INVALID_REPLICA_ASSIGNMENT,
@@ -177,7 +168,6 @@ class _Reassignment:
             partition,
             self._live,
             config,
-            self._version,
             election=Election.UNCLEAN if config.unclean_leader_election_enable else Election.ONLINE,
             replicas=original,
             isr=isr,

@@ -19,19 +19,13 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
 from .brokers import broker_epoch_error
-from .decision_version import LOGS_COMPARED
 from .election import LiveBrokers, PartitionChange, TopicRules, named_partitions
 from .limits import ENTRIES_PER_COMMAND_MAX
 from .result import ControllerResult, refused
 
 
-def decide_replica_conflict(
-    image: MetadataImage, command: command_pb2.ReplicaConflictCommand, version: int
-) -> ControllerResult:
+def decide_replica_conflict(image: MetadataImage, command: command_pb2.ReplicaConflictCommand) -> ControllerResult:
     """Decides each conflict that is still current. The sender learns the results from the metadata."""
-    if version < LOGS_COMPARED:
-        message = "the metadata have an older version; raise it first: klamm features upgrade"
-        return refused(ErrorCode.UNSUPPORTED_VERSION, message)
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
@@ -43,7 +37,7 @@ def decide_replica_conflict(
     for topic, partition, entry in named_partitions(image, command.partitions):
         is_current = entry.leader_epoch == partition.leader_epoch and partition.leader not in (None, sender)
         if is_current and sender in partition.replicas and sender not in partition.conflicting_replicas:
-            changed = _change(partition, sender, entry, live, rules.of(topic.name), version).build()
+            changed = _change(partition, sender, entry, live, rules.of(topic.name)).build()
             if changed is not None:
                 records.append(changed.to_record())
     return ControllerResult(tuple(records), CommandResponse())
@@ -55,7 +49,6 @@ def _change(
     entry: command_pb2.ConflictingReplica,
     live: LiveBrokers,
     config: TopicConfig,
-    version: int,
 ) -> PartitionChange:
     diverges = entry.HasField("diverging_offset")
     is_committed = not diverges or entry.log.high_watermark > entry.diverging_offset
@@ -63,7 +56,7 @@ def _change(
     conflicting = (*partition.conflicting_replicas, sender)
     is_late = sender in partition.uncompared_replicas
     disproves = is_late and diverges and _lacked_epoch(entry) == partition.evidence.complete_leader_epoch
-    change = PartitionChange(partition, live, config, version, disproves_completeness=disproves)
+    change = PartitionChange(partition, live, config, disproves_completeness=disproves)
     if not is_replaced and live.can_depose(partition):
         change.isr, change.deposes = (), True
         change.conflicting_replicas = conflicting if is_committed else None

@@ -25,7 +25,6 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, TopicId
 from ...proto.metadata_pb2 import MetadataRecord
 from .brokers import broker_epoch_error
-from .decision_version import FULL_DISKS_PASSED_OVER, KAFKA_4_4
 from .election import LiveBrokers, PartitionChange, TopicRules
 from .limits import ENTRIES_PER_COMMAND_MAX
 from .result import ControllerResult, refused
@@ -33,9 +32,7 @@ from .result import ControllerResult, refused
 _ID_LENGTH = 16
 
 
-def decide_replica_failed(
-    image: MetadataImage, command: command_pb2.ReplicaFailedCommand, version: int
-) -> ControllerResult:
+def decide_replica_failed(image: MetadataImage, command: command_pb2.ReplicaFailedCommand) -> ControllerResult:
     """Removes the sender's replicas from ISR and ELR. Each partition gets its own result."""
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
@@ -44,28 +41,27 @@ def decide_replica_failed(
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
     sender = BrokerId(command.broker_id)
     live = LiveBrokers.of(image)
-    full = frozenset(map(BrokerId, command.full_brokers)) if version >= FULL_DISKS_PASSED_OVER else frozenset()
+    full = frozenset(map(BrokerId, command.full_brokers))
     rules = TopicRules(image)
     records: dict[tuple[bytes, int], MetadataRecord] = {}
     result = command_pb2.ReplicaFailedResult()
     for entry in command.partitions:
         error_code = ErrorCode.NONE
         if (entry.topic_id, entry.partition) not in records:
-            error_code, record = _give_up(image, sender, entry, live, full, rules, version)
+            error_code, record = _remove_replica(image, sender, entry, live, full, rules)
             if record is not None:
                 records[entry.topic_id, entry.partition] = record
         result.partitions.add(topic_id=entry.topic_id, partition=entry.partition, error_code=error_code)
     return ControllerResult(tuple(records.values()), CommandResponse(replica_failed=result))
 
 
-def _give_up(
+def _remove_replica(
     image: MetadataImage,
     sender: BrokerId,
     entry: command_pb2.FailedReplica,
     live: LiveBrokers,
     full: frozenset[BrokerId],
     rules: TopicRules,
-    version: int,
 ) -> tuple[ErrorCode, MetadataRecord | None]:
     topic = image.topic_by_id(TopicId(bytes=entry.topic_id)) if len(entry.topic_id) == _ID_LENGTH else None
     if topic is None:
@@ -78,26 +74,26 @@ def _give_up(
     if entry.leader_epoch < partition.leader_epoch:
         return ErrorCode.FENCED_LEADER_EPOCH, None
     config = rules.of(topic.name)
-    if entry.log_lost and version >= KAFKA_4_4 and sender in partition.replicas:
-        return _forget_log(PartitionChange(partition, live, config, version), sender, entry)
+    if entry.log_lost and sender in partition.replicas:
+        return _forget_log(PartitionChange(partition, live, config), sender, entry)
     if sender not in (*partition.isr, *partition.eligible_leader_replicas):
         return ErrorCode.NONE, None
     isr = tuple(member for member in partition.isr if member != sender)
     with_space = live.without(full)
-    if entry.disk_full and version >= FULL_DISKS_PASSED_OVER:
+    if entry.disk_full:
         if partition.leader == sender:
-            changed = PartitionChange(partition, with_space.without({sender}), config, version).build()
+            changed = PartitionChange(partition, with_space.without({sender}), config).build()
         elif sender in partition.isr:
-            changed = PartitionChange(partition, live, config, version, isr=isr).build()
+            changed = PartitionChange(partition, live, config, isr=isr).build()
         else:
             return ErrorCode.NONE, None
     else:
         if partition.leader == sender and any(member in with_space.active for member in isr):
             live = with_space
         changed = PartitionChange(
-            partition, live, config, version, isr=isr, lost=frozenset((sender,)), new_leader_epoch=True
+            partition, live, config, isr=isr, lost=frozenset((sender,)), new_leader_epoch=True
         ).build()
-    if changed is None or (changed.leader is None and not (entry.offline and version >= KAFKA_4_4)):
+    if changed is None or (changed.leader is None and not entry.offline):
         return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, None
     return ErrorCode.NONE, changed.to_record()
 

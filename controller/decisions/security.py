@@ -49,9 +49,7 @@ from ...proto import command_pb2, security_pb2
 from ...proto.access_control import means_network, network_of
 from ...proto.command_pb2 import CommandResponse
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
-from .decision_version import KAFKA_4_4, SECURITY_KEPT
 from .limits import ENTRIES_PER_COMMAND_MAX, NAME_LENGTH_MAX, RECORDS_PER_COMMAND_MAX
 from .result import ControllerResult, ItemError, refused
 
@@ -62,16 +60,16 @@ SECRET_BYTES: Final = 32
 _TYPES_OF_ENTITIES: Final = frozenset({USER, CLIENT_ID, IP})
 
 
-def decide_create_acls(image: MetadataImage, command: command_pb2.CreateAclsCommand, version: int) -> ControllerResult:
+def decide_create_acls(image: MetadataImage, command: command_pb2.CreateAclsCommand) -> ControllerResult:
     """Adds entries. One that exists already stays as it is, without an error."""
-    refusal = _refusal(image, len(command.entries), version)
+    refusal = _refusal(len(command.entries))
     if refusal is not None:
         return refusal
     known = set(image.access_rules.entries)
     records: list[MetadataRecord] = []
     outcomes: list[ItemError | None] = []
     for message in command.entries:
-        entry = _new_entry(message, version)
+        entry = _new_entry(message)
         if isinstance(entry, ItemError):
             outcomes.append(entry)
         elif entry not in known and len(known) >= ACLS_MAX:
@@ -85,13 +83,13 @@ def decide_create_acls(image: MetadataImage, command: command_pb2.CreateAclsComm
     return ControllerResult(tuple(records), CommandResponse(create_acls=result))
 
 
-def _new_entry(message: security_pb2.AccessControlEntry, version: int) -> AccessControlEntry | ItemError:
+def _new_entry(message: security_pb2.AccessControlEntry) -> AccessControlEntry | ItemError:
     try:
         entry = AccessControlEntry.from_message(message)
     except ValueError as error:
         return ItemError(ErrorCode.INVALID_REQUEST, str(error))
     problem = _problem(entry)
-    if problem is None and version >= KAFKA_4_4 and means_network(entry.host) and network_of(entry.host) is None:
+    if problem is None and means_network(entry.host) and network_of(entry.host) is None:
         problem = f"host {entry.host!r} is no valid network; it must have the form 10.0.0.0/8 or 2001:db8::/32"
     return entry if problem is None else ItemError(ErrorCode.INVALID_REQUEST, problem)
 
@@ -120,9 +118,9 @@ def _problem(entry: AccessControlEntry) -> str | None:
     return None
 
 
-def decide_delete_acls(image: MetadataImage, command: command_pb2.DeleteAclsCommand, version: int) -> ControllerResult:
+def decide_delete_acls(image: MetadataImage, command: command_pb2.DeleteAclsCommand) -> ControllerResult:
     """Removes what the filters mean. An entry that two filters mean is in both answers, as in Apache Kafka."""
-    refusal = _refusal(image, len(command.filters), version)
+    refusal = _refusal(len(command.filters))
     if refusal is not None:
         return refusal
     removed: dict[AccessControlEntry, None] = {}
@@ -145,10 +143,10 @@ def decide_delete_acls(image: MetadataImage, command: command_pb2.DeleteAclsComm
 
 
 def decide_alter_scram_credentials(
-    image: MetadataImage, command: command_pb2.AlterScramCredentialsCommand, version: int
+    image: MetadataImage, command: command_pb2.AlterScramCredentialsCommand
 ) -> ControllerResult:
     """Creates, replaces and deletes credentials. A user may be named once, whatever the mechanism."""
-    refusal = _refusal(image, len(command.upsertions) + len(command.deletions), version)
+    refusal = _refusal(len(command.upsertions) + len(command.deletions))
     if refusal is not None:
         return refusal
     times_named = Counter(message.user for message in (*command.deletions, *command.upsertions))
@@ -229,11 +227,9 @@ def _mechanism(message: security_pb2.ScramCredential) -> ScramMechanism | ItemEr
         return ItemError(ErrorCode.UNSUPPORTED_SASL_MECHANISM, "the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512")
 
 
-def decide_alter_client_quotas(
-    image: MetadataImage, command: command_pb2.AlterClientQuotasCommand, version: int
-) -> ControllerResult:
+def decide_alter_client_quotas(image: MetadataImage, command: command_pb2.AlterClientQuotasCommand) -> ControllerResult:
     """Sets and removes limits. Those of one entity are changed together or not at all."""
-    refusal = _refusal(image, len(command.quotas), version)
+    refusal = _refusal(len(command.quotas))
     if refusal is not None:
         return refusal
     by_entity: dict[QuotaEntity, list[security_pb2.ClientQuota]] = {}
@@ -306,20 +302,8 @@ def _quota_records(
     return [client_quota_record(entity, key, limit) for key, limit in wanted.items() if now.get(key) != limit]
 
 
-def _refusal(image: MetadataImage, count: int, version: int) -> ControllerResult | None:
-    """Refuses a command that other nodes would not understand, or that is too large."""
-    if version < SECURITY_KEPT:
-        return refused(
-            ErrorCode.UNSUPPORTED_VERSION,
-            "the metadata have an older version; upgrade all nodes first, and then run: klamm features upgrade",
-        )
-    older: list[BrokerId] = [broker.broker_id for broker in image.brokers.values() if not broker.metadata_version]
-    if older:
-        return refused(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"broker {older[0]} has an older version of Klamm; upgrade all brokers first, or unregister those that are "
-            "gone",
-        )
+def _refusal(count: int) -> ControllerResult | None:
+    """Refuses a command that is too large."""
     if count > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} entries in one request")
     return None

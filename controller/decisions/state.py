@@ -15,6 +15,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
 from ...cluster.history import History, Tenure
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.invariant import InvariantError
@@ -22,7 +23,7 @@ from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, BrokerId, MetadataOffset, TopicId
 from ...proto.metadata_pb2 import ControllerSnapshot, ControllerTenure, MetadataRecord, RememberedResponse
-from ..raft.contract import WAY_OUT, StateError
+from ..raft.contract import PRERELEASE_DATA, WAY_OUT, StateError
 from .activation import decide_allocate_producer_ids, decide_become_controller
 from .alter_partition import decide_alter_partition
 from .brokers import (
@@ -34,7 +35,6 @@ from .brokers import (
     decide_unregister_broker,
 )
 from .configs import decide_incremental_alter_configs
-from .decision_version import CURRENT
 from .election import decide_elect_leaders
 from .features import decide_update_features
 from .file_settings import decide_broker_file, decide_controller_file
@@ -62,83 +62,55 @@ _DECIDE: Final[dict[str, Callable[[MetadataImage, Command], ControllerResult]]] 
     "become_controller": lambda image, command: decide_become_controller(
         image, command.become_controller, command.decision_version
     ),
-    "register_broker": lambda image, command: decide_register_broker(
-        image, command.register_broker, command.decision_version
-    ),
-    "broker_file": lambda image, command: decide_broker_file(image, command.broker_file, command.decision_version),
-    "controller_file": lambda image, command: decide_controller_file(
-        image, command.controller_file, command.decision_version
-    ),
-    "fence_brokers": lambda image, command: decide_fence_brokers(
-        image, command.fence_brokers, command.decision_version
-    ),
-    "unfence_broker": lambda image, command: decide_unfence_broker(
-        image, command.unfence_broker, command.decision_version
-    ),
-    "controlled_shutdown": lambda image, command: decide_controlled_shutdown(
-        image, command.controlled_shutdown, command.decision_version
-    ),
-    "unregister_broker": lambda image, command: decide_unregister_broker(
-        image, command.unregister_broker, command.decision_version
-    ),
-    "create_topics": lambda image, command: decide_create_topics(
-        image, command.create_topics, command.seed, command.decision_version
-    ),
-    "delete_topics": lambda image, command: decide_delete_topics(
-        image, command.delete_topics, command.decision_version
-    ),
+    "register_broker": lambda image, command: decide_register_broker(image, command.register_broker),
+    "broker_file": lambda image, command: decide_broker_file(image, command.broker_file),
+    "controller_file": lambda image, command: decide_controller_file(image, command.controller_file),
+    "fence_brokers": lambda image, command: decide_fence_brokers(image, command.fence_brokers),
+    "unfence_broker": lambda image, command: decide_unfence_broker(image, command.unfence_broker),
+    "controlled_shutdown": lambda image, command: decide_controlled_shutdown(image, command.controlled_shutdown),
+    "unregister_broker": lambda image, command: decide_unregister_broker(image, command.unregister_broker),
+    "create_topics": lambda image, command: decide_create_topics(image, command.create_topics, command.seed),
+    "delete_topics": lambda image, command: decide_delete_topics(image, command.delete_topics),
     "create_partitions": lambda image, command: decide_create_partitions(
-        image, command.create_partitions, command.seed, command.decision_version
+        image, command.create_partitions, command.seed
     ),
     "incremental_alter_configs": lambda image, command: decide_incremental_alter_configs(
-        image, command.incremental_alter_configs, command.decision_version
+        image, command.incremental_alter_configs
     ),
-    "alter_partition": lambda image, command: decide_alter_partition(
-        image, command.alter_partition, command.decision_version
-    ),
-    "elect_leaders": lambda image, command: decide_elect_leaders(
-        image, command.elect_leaders, command.decision_version
-    ),
+    "alter_partition": lambda image, command: decide_alter_partition(image, command.alter_partition),
+    "elect_leaders": lambda image, command: decide_elect_leaders(image, command.elect_leaders),
     "alter_partition_reassignments": lambda image, command: decide_alter_partition_reassignments(
-        image, command.alter_partition_reassignments, command.decision_version
+        image, command.alter_partition_reassignments
     ),
-    "replica_failed": lambda image, command: decide_replica_failed(
-        image, command.replica_failed, command.decision_version
-    ),
-    "replica_conflict": lambda image, command: decide_replica_conflict(
-        image, command.replica_conflict, command.decision_version
-    ),
+    "replica_failed": lambda image, command: decide_replica_failed(image, command.replica_failed),
+    "replica_conflict": lambda image, command: decide_replica_conflict(image, command.replica_conflict),
     "complete_reassignments": lambda image, command: decide_complete_reassignments(
-        image, command.complete_reassignments, command.decision_version
+        image, command.complete_reassignments
     ),
-    "elect_by_logs": lambda image, command: decide_elect_by_logs(
-        image, command.elect_by_logs, command.decision_version
-    ),
-    "depose_leaders": lambda image, command: decide_depose_leaders(
-        image, command.depose_leaders, command.decision_version
-    ),
+    "elect_by_logs": lambda image, command: decide_elect_by_logs(image, command.elect_by_logs),
+    "depose_leaders": lambda image, command: decide_depose_leaders(image, command.depose_leaders),
     "allocate_producer_ids": lambda image, command: decide_allocate_producer_ids(image, command.allocate_producer_ids),
-    "create_acls": lambda image, command: decide_create_acls(image, command.create_acls, command.decision_version),
-    "delete_acls": lambda image, command: decide_delete_acls(image, command.delete_acls, command.decision_version),
+    "create_acls": lambda image, command: decide_create_acls(image, command.create_acls),
+    "delete_acls": lambda image, command: decide_delete_acls(image, command.delete_acls),
     "alter_scram_credentials": lambda image, command: decide_alter_scram_credentials(
-        image, command.alter_scram_credentials, command.decision_version
+        image, command.alter_scram_credentials
     ),
-    "alter_client_quotas": lambda image, command: decide_alter_client_quotas(
-        image, command.alter_client_quotas, command.decision_version
-    ),
+    "alter_client_quotas": lambda image, command: decide_alter_client_quotas(image, command.alter_client_quotas),
     "set_broker_maintenance": lambda image, command: decide_set_broker_maintenance(
-        image, command.set_broker_maintenance, command.decision_version
+        image, command.set_broker_maintenance
     ),
-    "update_features": lambda image, command: decide_update_features(image, command.decision_version),
+    "update_features": lambda image, command: decide_update_features(image, command.update_features),
 }
 
 
 def require_known(version: int) -> None:
-    """:raises StateError: this controller does not know the decisions of this version, so its state would differ"""
-    if version > CURRENT:
+    """:raises StateError: this controller does not support this level of metadata.version, so its state would differ"""
+    if 0 < version < FIRST_METADATA_VERSION:
+        raise StateError(PRERELEASE_DATA)
+    if version > METADATA_VERSION:
         raise StateError(
             "the metadata was written by a newer version of Klamm; upgrade this controller to a version that supports "
-            f"decisions of version {version} (this one supports up to {CURRENT})"
+            f"metadata.version {version} (this one supports up to {METADATA_VERSION})"
         )
 
 
@@ -149,7 +121,7 @@ class ControllerState:
     image: MetadataImage
     responses: RememberedResponses
     last_time_ms: int  # the latest time of a command; never decreases
-    decision_version: int = 0  # the newest version of a command so far
+    decision_version: int = 0  # the highest level of metadata.version in a command so far
     history: History = field(default_factory=History)
 
     @classmethod
@@ -213,7 +185,7 @@ def apply(state: ControllerState, command: bytes) -> Applied:
         parsed = Command.FromString(command)
     except DecodeError:
         return _unchanged(state, refused(ErrorCode.INVALID_REQUEST, "the bytes are not a command"))
-    if parsed.decision_version > CURRENT:  # other controllers may decide it differently
+    if parsed.decision_version > METADATA_VERSION:  # other controllers may decide it differently
         newer = replace(state, decision_version=parsed.decision_version)
         return _unchanged(newer, refused(ErrorCode.UNSUPPORTED_VERSION, "the command is of a newer version of Klamm"))
     remembered = state.responses.get(parsed.request_id) if parsed.request_id else None

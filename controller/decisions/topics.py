@@ -26,7 +26,6 @@ from ...proto.identifiers import BrokerId, TopicId
 from ...proto.metadata_pb2 import MetadataRecord
 from .assignments import assigned_replicas, assignments_error, new_partition
 from .configs import KeyCheck
-from .decision_version import LEADER_EPOCHS_CONTINUED, PARTITION_LIMIT_CHECKED_FIRST
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
 from .placement import ReplicaPlacer, replication_factor_error
 from .result import ControllerResult, ItemError, refused
@@ -38,13 +37,11 @@ _DEFAULT_PARTITIONS = 1
 _ID_LENGTH = 16
 
 
-def decide_create_topics(
-    image: MetadataImage, command: command_pb2.CreateTopicsCommand, seed: int, version: int
-) -> ControllerResult:
+def decide_create_topics(image: MetadataImage, command: command_pb2.CreateTopicsCommand, seed: int) -> ControllerResult:
     """Creates topics with their configurations and partitions."""
     if len(command.topics) > ENTRIES_PER_COMMAND_MAX:
         return _too_many("topics")
-    creation = _TopicCreation(image, command, seed, version)
+    creation = _TopicCreation(image, command, seed)
     outcomes = []
     for topic in command.topics:
         outcomes.append(creation.create(topic))
@@ -58,11 +55,10 @@ def decide_create_topics(
 class _TopicCreation:
     """Decides the topics of one command, one after another. Each takes account of the earlier ones."""
 
-    def __init__(self, image: MetadataImage, command: command_pb2.CreateTopicsCommand, seed: int, version: int) -> None:
+    def __init__(self, image: MetadataImage, command: command_pb2.CreateTopicsCommand, seed: int) -> None:
         self._image = image
         self._seed = seed
-        self._version = version
-        self._key_check = KeyCheck(version)
+        self._key_check = KeyCheck()
         self._times_named = Counter(topic.name for topic in command.topics)
         self._placer: ReplicaPlacer | None = None
         self._by_collision_key: dict[str, str] | None = None
@@ -74,7 +70,7 @@ class _TopicCreation:
     def placer(self) -> ReplicaPlacer:
         """Created when first needed, because that reads all partitions."""
         if self._placer is None:
-            self._placer = ReplicaPlacer(self._image, self._seed, self._version)
+            self._placer = ReplicaPlacer(self._image, self._seed)
         return self._placer
 
     def create(self, topic: command_pb2.CreatableTopic) -> command_pb2.CreatedTopic:
@@ -108,7 +104,7 @@ class _TopicCreation:
         for key in sorted(topic.configs):
             self.records.append(config_record(CONFIG_RESOURCE_TOPIC, topic.name, key, topic.configs[key]))
         for partition, replicas in enumerate(placed):
-            self.records.append(new_partition(self._image, topic_id, partition, replicas, self._version).to_record())
+            self.records.append(new_partition(self._image, topic_id, partition, replicas).to_record())
 
     def _topic_id(self, topic: command_pb2.CreatableTopic) -> TopicId:
         if len(topic.topic_id) == _ID_LENGTH:
@@ -178,7 +174,7 @@ class _TopicCreation:
             default = default_replication_factor(self.placer.broker_count)
             replication_factor = int(defaults.get("default.replication.factor", default))
         error = replication_factor_error(replication_factor, self.placer)
-        if error is None and self._version >= PARTITION_LIMIT_CHECKED_FIRST:
+        if error is None:
             error = self._partition_limit_error(partition_count)
         if error is not None:
             return error
@@ -227,9 +223,7 @@ def _too_large() -> ControllerResult:
     )
 
 
-def decide_delete_topics(
-    image: MetadataImage, command: command_pb2.DeleteTopicsCommand, version: int
-) -> ControllerResult:
+def decide_delete_topics(image: MetadataImage, command: command_pb2.DeleteTopicsCommand) -> ControllerResult:
     """Deletes topics, each by name or by id.
 
     New partitions get higher leader epochs than the deleted ones had. If a topic is created again under its name,
@@ -260,7 +254,7 @@ def decide_delete_topics(
         first_leader_epoch = max([first_leader_epoch, *(each.leader_epoch + 1 for each in topic.partitions)])
         outcomes.append(command_pb2.TopicOutcome(name=topic.name, topic_id=topic.topic_id.bytes))
     records = [remove_topic_record(topic_id) for topic_id in deleted]
-    if version >= LEADER_EPOCHS_CONTINUED and first_leader_epoch > image.first_leader_epoch:
+    if first_leader_epoch > image.first_leader_epoch:
         records.append(cluster_record(image.cluster_id or "", first_leader_epoch, image.secret, image.metadata_version))
     response = CommandResponse(delete_topics=command_pb2.DeleteTopicsResult(topics=outcomes))
     return ControllerResult(tuple(records), response)

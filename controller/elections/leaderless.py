@@ -138,7 +138,7 @@ class Leaderless:
             replica
             for replica in partition.replicas
             if replica not in self.logs
-            and replica in self.live.reporting
+            and replica in self.live.broker_epochs
             and (even_leaving or replica not in self.live.leaving)
             and (replica not in partition.empty_replicas or self.is_alive(replica))
         )

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from ...cluster.features import LOGS_COMPARED_LEVEL
 from ...cluster.image import MetadataImage, PartitionImage, TopicImage
 from ...cluster.problems import Problems
 from ...proto.command_pb2 import Command, DeposeLeadersCommand, ElectByLogsCommand, ElectLeadersCommand
@@ -115,8 +114,7 @@ class UncleanRecovery:
                 if broker_id not in self._live.active:
                     self._reachability.reported(broker_id, (), ())
             self._depose_ms = 0
-        has_new_rules = image.configs is not old.configs or image.metadata_version != old.metadata_version
-        if image.brokers is not old.brokers or has_new_rules:
+        if image.brokers is not old.brokers or image.configs is not old.configs:
             for vacancy in self._vacancies.values():
                 vacancy.due_ms = self._due_ms = 0
 
@@ -152,7 +150,7 @@ class UncleanRecovery:
 
         There is no further one until `command_ended` is called. `is_alive` tells whether a broker has a session.
         """
-        if self._proposed is not None or self._image.metadata_version < LOGS_COMPARED_LEVEL:
+        if self._proposed is not None:
             return None
         if now_ms >= self._due_ms:
             alive = frozenset(filter(is_alive, self._image.brokers))
@@ -256,7 +254,7 @@ class UncleanRecovery:
 
     def _absent(self, vacancy: _Vacancy) -> set[BrokerId]:
         """The replicas that count as if their brokers were down (rule 46)."""
-        return {each for each, epoch in vacancy.absent.items() if self._live.reporting.get(each) == epoch}
+        return {each for each, epoch in vacancy.absent.items() if self._live.broker_epochs.get(each) == epoch}
 
     def _leaderless(self, vacancy: _Vacancy, rules: TopicRules) -> Leaderless:
         partition, live, config = vacancy.partition, self._live, rules.of(vacancy.topic)
@@ -268,7 +266,7 @@ class UncleanRecovery:
         shunned = self._reachability.unreachable | self._crowded | live.in_maintenance
         for replica in partition.replicas:
             answer = vacancy.answers.get(replica)
-            if answer is not None and answer.broker_epoch == live.reporting.get(replica):
+            if answer is not None and answer.broker_epoch == live.broker_epochs.get(replica):
                 (logs if replica in live.active else away)[replica] = answer.log
                 if answer.has_failed:
                     failed.add(replica)
@@ -295,7 +293,7 @@ class UncleanRecovery:
 
     def _new_elections(self) -> ElectByLogsCommand:
         elections = ElectByLogsCommand()
-        for broker_id, broker_epoch in self._live.reporting.items():
+        for broker_id, broker_epoch in self._live.broker_epochs.items():
             elections.brokers.add(broker_id=broker_id, broker_epoch=broker_epoch)
         return elections
 

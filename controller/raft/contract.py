@@ -68,6 +68,11 @@ class DataFolderError(RaftError):
     """The data folder cannot be used; the message names the file and what to do."""
 
 
+PRERELEASE_DATA: Final = (
+    "the metadata was written by a development build from before Klamm's first release, and this version cannot read "
+    "it. Nothing was deleted. Run the build that wrote it, or start a new cluster with empty folders and copy the "
+    "topics over"
+)
 WAY_OUT: Final = (
     "If a majority of the controllers still has its data, this one can start empty and copy everything from the "
     "leader: stop it, run `klamm node format readmit --set-aside --config FILE` with its configuration "
@@ -81,6 +86,10 @@ JOIN_INSTEAD: Final = (
     "--config FILE` with its configuration file, start it again, and run `klamm controller add N` with its node.id"
 )
 """For one that was formatted with `new` by mistake."""
+
+
+class PrereleaseDataError(DataFolderError):
+    """The folder is intact, but has a format from before the first release."""
 
 
 class StateError(RaftError):

@@ -42,7 +42,7 @@ from typing import Final
 from ...cluster.process.folder_owner import MARK, META_PROPERTIES, QUORUM_PROPERTIES, describe_other_owner
 from ...proto.identifiers import NodeId
 from .checked_properties import decode_properties, encode_properties
-from .contract import NO_OP, WAY_OUT, DataFolderError
+from .contract import NO_OP, PRERELEASE_DATA, WAY_OUT, DataFolderError, PrereleaseDataError
 from .durable_files import DiskFiles, DurableFiles, Lock, mend_file, read_or_refuse
 from .journal import Journal
 from .snapshot_store import SnapshotStore
@@ -52,6 +52,8 @@ from .voters import DIRECTORY_ID_BYTES
 logger = logging.getLogger(__name__)
 
 MARKER: Final = QUORUM_PROPERTIES
+_MARKER_VERSION: Final = "2"
+_PRERELEASE_MARKER_VERSION: Final = "1"
 FIRST_USERS: Final = ".first-users"
 RECOVERED: Final = "recovered.snapshot"
 """Exists while `klamm recover` writes the folder, and then becomes its snapshot."""
@@ -408,7 +410,7 @@ def write_marker(disk: DurableFiles, folder: Path, properties: QuorumProperties)
 
 def _encode_marker(properties: QuorumProperties) -> bytes:
     lines = {
-        "version": "1",
+        "version": _MARKER_VERSION,
         "quorum.id": properties.quorum_id,
         "state": properties.state.value,
         "learner.id": str(properties.learner_id),
@@ -425,12 +427,14 @@ def _encode_marker(properties: QuorumProperties) -> bytes:
 
 
 def read_marker(disk: DurableFiles, folder: Path) -> QuorumProperties | None:
-    """Returns None if there is none. :raises DataFolderError: it is damaged"""
+    """Returns None if there is none. :raises DataFolderError: it is damaged, or from before the first release"""
     path = folder / MARKER
     data = read_or_refuse(disk, path)
     if data is None:
         return None
     lines = decode_properties(data, path, WAY_OUT)
+    if lines.get("version") == _PRERELEASE_MARKER_VERSION:
+        raise PrereleaseDataError(f"{folder}: {PRERELEASE_DATA}")
     try:
         return QuorumProperties(
             quorum_id=lines["quorum.id"],

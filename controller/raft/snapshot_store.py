@@ -22,9 +22,7 @@ from .durable_files import DurableFiles, mend_file, read_or_refuse
 
 logger = logging.getLogger(__name__)
 
-MAGIC: Final = b"KLAMMRS1"
-MAGIC_WITH_VOTERS: Final = b"KLAMMRS2"
-"""Older versions of Klamm reject it. They could not follow a log with voters either."""
+MAGIC: Final = b"KLAMMRS2"
 _CRC: Final = struct.Struct("<I")
 _HEAD: Final = struct.Struct("<QQIQQIQ")  # previous: index, term, length; last: index, term, length; state's length
 _NOT_SERIALIZING: Final = 0  # pysyncobj.config.SERIALIZER_STATE
@@ -48,7 +46,7 @@ class Snapshot:
         (before, before_index, before_term), (last, last_index, last_term) = self.previous, self.last
         lengths = (before_index, before_term, len(before), last_index, last_term, len(last), len(self.state))
         body = _HEAD.pack(*lengths) + before + last + self.state + self.voters
-        return (MAGIC_WITH_VOTERS if self.voters else MAGIC) + _CRC.pack(zlib.crc32(body)) + body
+        return MAGIC + _CRC.pack(zlib.crc32(body)) + body
 
     @classmethod
     def decode(cls, data: bytes) -> Snapshot | None:
@@ -56,7 +54,7 @@ class Snapshot:
         start = len(MAGIC) + _CRC.size
         body = data[start:]
         if (
-            not data.startswith((MAGIC, MAGIC_WITH_VOTERS))
+            not data.startswith(MAGIC)
             or len(body) < _HEAD.size
             or _CRC.pack(zlib.crc32(body)) != data[len(MAGIC) : start]
         ):
@@ -65,8 +63,7 @@ class Snapshot:
         last_at = _HEAD.size + before_length
         state_at = last_at + last_length
         voters_at = state_at + length
-        has_voters = data.startswith(MAGIC_WITH_VOTERS)
-        if len(body) < voters_at or has_voters != (len(body) > voters_at) or last_index != before_index + 1:
+        if len(body) < voters_at or last_index != before_index + 1:
             return None
         return cls(
             (body[_HEAD.size : last_at], before_index, before_term),

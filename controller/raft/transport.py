@@ -54,7 +54,7 @@ class PeerClocks(Protocol):
 
     def stamp(self, role: Literal["controller"], node_id: int) -> ClockStamp: ...
 
-    def received(self, role: Literal["controller"], node_id: int, stamp: ClockStamp | None) -> None: ...
+    def received(self, role: Literal["controller"], node_id: int, stamp: ClockStamp) -> None: ...
 
 
 class GrpcRaftTransport(RaftServicer):
@@ -145,9 +145,8 @@ class GrpcRaftTransport(RaftServicer):
                     sender = NodeId(message.sender_id)
                     self._incoming[sender] = context
                 self.received.add(message.ByteSize())
-                if self._clocks is not None:
-                    stamp = message.clock if message.HasField("clock") else None
-                    self._clocks.received("controller", sender, stamp)
+                if self._clocks is not None and message.HasField("clock"):
+                    self._clocks.received("controller", sender, message.clock)
                 self._on_message(sender, message)
         finally:
             # Messages sent before the peer died may be read after the stream to it broke, and look like signs of life.

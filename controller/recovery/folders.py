@@ -18,7 +18,7 @@ from typing import NamedTuple
 from ...proto.identifiers import NodeId
 from ...proto.recovery_pb2 import ControllerSurvey
 from ..decisions.state import ControllerState, apply, require_known
-from ..raft.contract import NO_OP, REGULAR, WAY_OUT, DataFolderError, Entry
+from ..raft.contract import NO_OP, REGULAR, WAY_OUT, DataFolderError, Entry, PrereleaseDataError
 from ..raft.durable_files import DurableFiles, read_or_refuse
 from ..raft.journal import Journal
 from ..raft.journal_format import encode_file, scan_journal
@@ -51,7 +51,7 @@ def survey_controller(folder: ControllerFolder) -> ControllerSurvey:
     """Reads as much as is intact, and changes nothing. Entries count whether or not they are known to be committed.
 
     :raises DataFolderError: the folder is somebody else's
-    :raises StateError: a newer version of Klamm has written it
+    :raises StateError: it was written by a version of Klamm that this one does not support
     """
     disk, path = folder.disk, folder.path
     _check_owner(folder)
@@ -114,6 +114,8 @@ def _check_owner(folder: ControllerFolder) -> None:
     check_is_controllers(folder.disk, folder.path)
     try:
         marker = read_marker(folder.disk, folder.path)
+    except PrereleaseDataError:
+        raise
     except DataFolderError:
         return
     if marker is not None and marker.node_id not in (None, folder.voter.node_id):

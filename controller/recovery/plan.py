@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Final
 
-from ...cluster.broker import METADATA_VERSION, TRANSACTION_VERSION
+from ...cluster.features import METADATA_VERSION
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage
 from ...cluster.records import CONFIG_RESOURCE_TOPIC, config_record, scram_credential_record
 from ...cluster.recovery import DENY_EVERYTHING, KEEP_EVERYTHING, Recovery
@@ -31,8 +31,6 @@ from ...proto.identifiers import (
 )
 from ...proto.metadata_pb2 import MetadataRecord
 from ...proto.recovery_pb2 import BrokerSurvey, Survey
-from ..decisions.decision_version import CURRENT
-from ..decisions.features import finalized_level
 from ..decisions.state import ControllerState
 from .base import Base, choose_base
 from .forks import find_forks
@@ -116,7 +114,7 @@ def plan_recovery(
         next_producer_id=ProducerId(OFFSET_MARGIN + max([old.next_producer_id, *producer_ids])),
         first_leader_epoch=LeaderEpoch(leader_epoch + 1),
         secret=old.secret or (secret if users else b""),
-        metadata_version=finalized_level(CURRENT),
+        metadata_version=METADATA_VERSION,
         access_rules=AccessRules(dict.fromkeys(entries)),
     )
     unset = {
@@ -125,7 +123,7 @@ def plan_recovery(
     image = image.replay([*_settings(old, topics, unset, brokers), *map(scram_credential_record, users)], end_offset)
     still_unset = old.recovery.unset_topics.intersection(named)
     recovery = Recovery(end_offset, frozenset(unset | still_unset), closes_access or old.recovery.closed_access)
-    state = replace(ControllerState.empty(), image=replace(image, recovery=recovery), decision_version=CURRENT)
+    state = replace(ControllerState.empty(), image=replace(image, recovery=recovery), decision_version=METADATA_VERSION)
     surveyed = tuple(broker.broker_id for broker in brokers)
     return RecoveryPlan(
         state, end_offset, term, base, topics, surveyed, tuple(sorted(old.brokers.keys() - set(surveyed)))
@@ -171,7 +169,6 @@ def _registrations(
         found[broker_id] = replace(
             found.get(broker_id, unknown),
             log_dir_id=broker.log_dir_id,
-            transaction_version=TRANSACTION_VERSION,
             metadata_version=METADATA_VERSION,
         )
     return {

@@ -51,9 +51,9 @@ class NodeSpec:
     host: str
     port: int
     folder: Path
-    kafka_port: int | None = None  # brokers; None in clusters of older versions
+    kafka_port: int | None = None  # None for controllers
     is_combined: bool = False  # True if the broker and the controller with this number are one process
-    http_port: int | None = None  # for metrics, the same for both; None in clusters of older versions
+    http_port: int | None = None  # for metrics, the same for both roles of one process
 
     @property
     def name(self) -> str:
@@ -280,9 +280,8 @@ def local_network(folder: Path) -> NodeNetwork:
 
 def _socket_dir(folder: Path) -> Path:
     inside = folder.absolute() / "sockets"
-    fits = len(os.fsencode(inside)) + len("/65535") <= PATH_BYTES_MAX
-    # Each process has a directory in it. Older versions had none, and their running clusters stay where they are.
-    if directory_of(inside, _LONG_PROCESS) != inside or (fits and inside.is_dir()):
+    # Each process has a directory in it.
+    if directory_of(inside, _LONG_PROCESS) != inside:
         return inside
     import hashlib  # imported here, so that few starts wait for it
 

@@ -58,8 +58,8 @@ def cut_off(layout: ClusterLayout, spec: NodeSpec, pid: int) -> None:
     own = None if shared is None else directory_of(shared, spec.process)
     if shared is None or own is None or own == shared or not own.is_dir():
         raise NodeStateError(
-            f"{spec.process} cannot be cut off, because it was started by an older version of klamm or has a very long "
-            "path; restart it, or move the cluster"
+            f"{spec.process} cannot be cut off, because it has no directory of its own for sockets. Nodes that use "
+            "TCP have none, nor do those whose path is very long"
         )
     if not any(_listens(own / str(node.port)) for node in layout.in_process_of(spec)):
         raise NodeStateError(f"{spec.process} cannot be cut off, because it is still starting")
@@ -105,7 +105,7 @@ def _link_all(layout: ClusterLayout, shared: Path) -> None:
 
 
 def _link(path: Path, target: str) -> None:
-    """Replaces what is there: older versions had sockets in the shared directory."""
+    """Makes a symbolic link, in place of whatever is there."""
     if path.is_symlink() and os.readlink(path) == target:
         return
     path.unlink(missing_ok=True)

@@ -18,26 +18,25 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Self
 
 from ...client.operations.status.cluster_status import ClusterStatus
 from ...proto.operating_system import can_run_servers, lock_file
-from ...transport.node_network import TCP
 from . import control_process
 from .cluster_processes import ClusterProcesses
 from .errors import ClusterStateError, NodeStateError, PortInUseError, check_operating_system
 from .git_ignore import ignore_in_git
 from .launcher import LAUNCHER
-from .layout import BROKER, CONTROLLER, ClusterLayout, NodeSpec, lay_out, local_network, process_count
+from .layout import BROKER, ClusterLayout, NodeSpec, lay_out, local_network, process_count
 from .local_status import local_status
 from .node_process import LOG_DIR_LOST, Command, NodeProcess, OnProgress, ProcessIdentity, ProcessState, node_command
 from .ports import PortReservation
 from .quorum_formation import load_or_draw_quorum_id, write_atomically
 from .readiness import await_cluster, await_unfenced
 
-STATE_VERSION: Final = 1
+STATE_VERSION: Final = 2
 LOCK_FILE: Final = "lock"
 FIRST_BROKER_PORT: Final = 9192
 FIRST_CONTROLLER_PORT: Final = 9292
@@ -141,59 +140,22 @@ class StandingCluster:
                 host=state["host"],
                 controller_ports=state["controller_ports"],
                 broker_ports=state["broker_ports"],
-                kafka_ports=state.get("kafka_ports", ()),  # older versions had none
-                http_ports=state.get("http_ports", ()),  # older versions had none
+                kafka_ports=state["kafka_ports"],
+                http_ports=state["http_ports"],
                 quorum_id=load_or_draw_quorum_id(folder),
                 broker_config=state["broker_config"],
                 controller_config=state["controller_config"],
-                combined=state.get("combined", False),
-                network=local_network(folder) if state.get("sockets", False) else TCP,  # older versions had none
-                secure=state.get("secure", False),
-                testing=state.get("testing", False),
-            ).with_registries(state.get("registry_ports", ()))
+                combined=state["combined"],
+                network=local_network(folder),
+                secure=state["secure"],
+                testing=state["testing"],
+            ).with_registries(state["registry_ports"])
             identities = recorded_processes(state, folder)
         except FileNotFoundError as error:
             raise no_cluster(folder) from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise ClusterStateError(f"cannot read {path} ({error!r}); delete the cluster with `klamm clean`") from error
         return cls(layout, identities, command)
-
-    def with_kafka_ports(self, first_port: int | None = None) -> Self:
-        """Returns the same cluster with Kafka listeners, which clusters of older versions lack. All of its nodes must
-        be down.
-
-        Without `first_port` it uses the usual ports if they are all free, and otherwise other free ones.
-
-        :raises PortInUseError: another program uses one of the requested ports
-        """
-        layout = self.layout
-        ports = _free_ports(layout.brokers[0].host, len(layout.brokers), FIRST_KAFKA_PORT, first_port)
-        brokers = iter(ports)
-        nodes = tuple(n if n.role == CONTROLLER else replace(n, kafka_port=next(brokers)) for n in layout.nodes)
-        cluster = type(self)(replace(layout, nodes=nodes), {}, self._command)
-        cluster._save()
-        return cluster
-
-    def with_metrics(self) -> Self:
-        """Returns the same cluster with ports for metrics, which clusters of older versions lack. All of its nodes must
-        be down.
-        """
-        specs = (*self.layout.brokers, *self.layout.controllers)
-        processes = [*dict.fromkeys(spec.process for spec in specs)]
-        ports = _free_ports(specs[0].host, len(processes), FIRST_HTTP_PORT)
-        nodes = tuple(replace(n, http_port=ports[processes.index(n.process)]) for n in self.layout.nodes)
-        cluster = type(self)(replace(self.layout, nodes=nodes), {}, self._command)
-        cluster._save()
-        return cluster
-
-    def with_sockets(self) -> Self:
-        """Returns the same cluster with nodes that reach each other through sockets, as new clusters have it. All of
-        its nodes must be down.
-        """
-        network = local_network(self.layout.folder)
-        cluster = type(self)(replace(self.layout, network=network), {}, self._command)
-        cluster._save()
-        return cluster
 
     def with_registry(self, port: int) -> Self:
         """Returns the same cluster with a schema registry at this port, which is not started. Its nodes may run."""
@@ -308,7 +270,6 @@ class StandingCluster:
             "broker_config": dict(self.layout.broker_config),
             "controller_config": dict(self.layout.controller_config),
             "combined": self.layout.is_combined,
-            "sockets": self.layout.network.is_closed,
             "secure": self.layout.is_secure,
             "testing": self.layout.is_testing,
             "processes": {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Iterator
 from contextlib import closing
@@ -10,9 +9,7 @@ from contextlib import closing
 import pytest
 from confluent_kafka import ShareConsumer
 from contract.share_consumers import accept, send, worker
-from harness.kafka_client import KafkaClient
 from klamm.client import Admin, Producer
-from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import NonEmptyGroupError
 from klamm.testing import Kit
 
@@ -105,15 +102,3 @@ def test_librdkafka_knows_its_topic_when_it_gets_its_first_partitions(
     looked_up = re.findall(r"not found for the assigned topic id: (\S+?)\.", log)
     assert looked_up
     assert assigned not in looked_up
-
-
-def test_kafkas_java_client_is_offered_a_result_for_each_feature(klamm_cluster: LocalCluster) -> None:
-    """Or `kafka-features upgrade --release-version 4.3` would change nothing, because Klamm has no share.version 1."""
-
-    async def versions() -> dict[int, int]:
-        host, port = klamm_cluster.kafka_bootstrap_servers.split(",")[0].split(":")
-        async with KafkaClient.connect(host, int(port)) as client:
-            software = {"client_software_name": "apache-kafka-java", "client_software_version": "4.4.0"}
-            return {api.api_key: api.max_version for api in (await client.call("api_versions", 3, **software)).api_keys}
-
-    assert asyncio.run(versions())[57] == 1

@@ -88,7 +88,6 @@ class FakeQuorum:
             incarnation_id=register.incarnation_id,
             broker_epoch=epoch,
             fenced=True,
-            transaction_version=register.transaction_version,
         )
         self.commit(MetadataRecord(register_broker=record))
         return CommandResponse(register_broker=RegisterBrokerResult(broker_epoch=epoch, cluster_id=CLUSTER_ID))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from klamm.controller.decisions import decision_version
+from klamm.cluster.features import METADATA_VERSION
 from klamm.controller.raft.contract import COMMAND_BYTES_MAX, NotRaftLeaderError, OutcomeUnknownError, RaftRole
 from klamm.controller.raft.reconfiguration import Observer
 from klamm.controller.raft.voters import Voter, VoterChange
@@ -29,7 +29,7 @@ class FakeRaft:
         self.voters = {NodeId(node): Voter(NodeId(node), b"", "127.0.0.1", 1 + node) for node in range(2)}
         self.observers: dict[NodeId, Observer] = {}
         self.changes: list[VoterChange] = []
-        self.decision_version_of_all = decision_version.CURRENT
+        self.decision_version_of_all = METADATA_VERSION
         self.proposed: list[Command] = []
         self.fail_next: list[Exception] = []
         self.apply_before_failing = False

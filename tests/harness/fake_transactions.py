@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-import grpc
 from harness.fake_group_coordinator import GroupFault, OffsetPlace, StoredOffset, offset_errors
 from klamm.proto import broker_pb2 as pb
 from klamm.proto import command_pb2 as cmd
@@ -214,8 +213,6 @@ class FakeTransactionCalls:
     ) -> pb.ProducerSessionResponse:
         first = await anext(heartbeats)
         error, _ = await self._transaction_refusal("HoldProducerSession")
-        if error is ErrorCode.UNSUPPORTED_VERSION:
-            await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
         if error is not ErrorCode.NONE:
             return pb.ProducerSessionResponse(error_code=error)
         over = asyncio.get_running_loop().create_future()

@@ -33,11 +33,11 @@ from klamm.broker.replication.streams.lost_leaders import LostLeaders
 from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.broker.security.identity import NOBODY, ClientIdentity
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.process.log_levels import log_levels
 from klamm.cluster.security.authorization import Authorization
 from klamm.controller.active_controller import VOTER_CHANGES
-from klamm.controller.decisions.decision_version import CURRENT
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
 from klamm.proto.errors import ErrorCode, NodeNotReadyError
@@ -72,7 +72,7 @@ class DecidingControllers:
             return CommandResponse(error_code=ErrorCode.INVALID_REQUEST, error_message="there is no quorum here")
         command.controller_epoch = self._cluster.controller_epoch
         command.seed = len(self.commands)
-        command.decision_version = CURRENT
+        command.decision_version = METADATA_VERSION
         return self._cluster.send(command).response
 
     async def active(self, *, timeout_ms: int) -> object:

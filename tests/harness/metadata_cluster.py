@@ -7,9 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any
 from uuid import UUID
 
-from klamm.cluster.broker import METADATA_VERSION, TRANSACTION_VERSION
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage, PartitionImage
-from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.election import LiveBrokers
 from klamm.controller.decisions.state import Applied, ControllerState, apply
 from klamm.proto import command_pb2 as pb
@@ -77,7 +76,6 @@ class MetadataCluster:
 
     state: ControllerState = field(default_factory=ControllerState.empty)
     controller_epoch: int = 1
-    decision_version: int = CURRENT
     count: int = 0
     last_command: Command = field(default_factory=Command)
     last_records: tuple[metadata_pb2.MetadataRecord, ...] = ()
@@ -94,7 +92,7 @@ class MetadataCluster:
             time_ms=1_000 + self.count,
             controller_epoch=self.controller_epoch,
             seed=self.count,
-            decision_version=self.decision_version,
+            decision_version=METADATA_VERSION,
             **command,
         )
         return self.send(self.last_command)
@@ -131,7 +129,6 @@ class MetadataCluster:
         cluster_id: str = "",
         port: int = 9192,
         kafka_port: int | None = None,
-        transaction_version: int = TRANSACTION_VERSION,
         metadata_version: int = METADATA_VERSION,
         listeners: Mapping[str, int] | None = None,
         worker_of: int | None = None,
@@ -160,7 +157,6 @@ class MetadataCluster:
                 log_dir_id=bytes([broker_id % 256, log_dir]) * 8,
                 keeps_last_copies=not log_dir_lost,
                 previous_incarnation_alive=alive,
-                transaction_version=transaction_version,
                 metadata_version=metadata_version,
                 worker_of=worker_of,
             )
@@ -273,7 +269,7 @@ class MetadataCluster:
         entry = pb.ReassignablePartition(
             topic=topic, partition=number, replicas=replicas or (), cancel=replicas is None
         )
-        command = pb.AlterPartitionReassignmentsCommand(partitions=[entry], keeps_last_copies=True)
+        command = pb.AlterPartitionReassignmentsCommand(partitions=[entry])
         response = self.run(alter_partition_reassignments=command).response
         return response.alter_partition_reassignments.partitions[0]
 
@@ -306,9 +302,9 @@ class MetadataCluster:
         return self.run(create_partitions=command).response.create_partitions.topics[0]
 
 
-def cluster_of(*broker_ids: int, racks: Mapping[int, str] | None = None, version: int = CURRENT) -> MetadataCluster:
-    """A cluster with an active controller of this decision version and these brokers, unfenced."""
-    cluster = MetadataCluster(decision_version=version)
+def cluster_of(*broker_ids: int, racks: Mapping[int, str] | None = None) -> MetadataCluster:
+    """A cluster with an active controller and these brokers, unfenced."""
+    cluster = MetadataCluster()
     assert not cluster.become_controller().error_code
     cluster.start_brokers(*broker_ids, racks=racks)
     return cluster

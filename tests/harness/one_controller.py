@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from harness.fake_raft import FakeRaft
-from klamm.cluster.broker import METADATA_VERSION, TRANSACTION_VERSION
 from klamm.cluster.clock import Clock
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.problems import Problems
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.security.authorization import Authorization
@@ -103,7 +103,6 @@ def register_command(broker_id: int = 1, incarnation: bytes = b"i" * 16, request
             endpoints=[Endpoint(name="GRPC", host="127.0.0.1", port=9000)],
             previous_broker_epoch=-1,
             log_dir_id=b"d" * 16,
-            transaction_version=TRANSACTION_VERSION,
             metadata_version=METADATA_VERSION,
         ),
     )

@@ -20,7 +20,7 @@ from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.replay import LogRecord, TransactionalRecord
 from klamm.broker.coordination.state_log import Appended, NotCoordinatingError
 from klamm.broker.replication.transactions.verification import ProducerTransaction
-from klamm.cluster.features import METADATA_LEVEL_MAX
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage, TopicImage
 from klamm.cluster.partition import PartitionImage
 from klamm.proto.errors import ErrorCode
@@ -123,7 +123,7 @@ class ReplicatedStateLog:
             configs={},
             next_producer_id=empty.next_producer_id,
             partition_count=sum(len(topic.partitions) for topic in made.values()),
-            metadata_version=METADATA_LEVEL_MAX,
+            metadata_version=METADATA_VERSION,
         )
 
     # --- what the controllers do ---

@@ -525,8 +525,9 @@ def test_old_records_are_never_left_to_a_shorter_retention(
         admin.delete_topics(["old"])
         manifest = Archive(tmp_path).read()
         assert manifest is not None
-        older = replace(manifest.topics[0], lifetime={})  # as before version 5, which says what applied to each topic
-        Archive(tmp_path).write(replace(manifest, topics=[older], settings={"log.retention.ms": "-1"}))
+        (topic,) = manifest.topics
+        kept = replace(topic, lifetime={**topic.lifetime, "retention.ms": "-1"})
+        Archive(tmp_path).write(replace(manifest, topics=[kept], settings={"log.retention.ms": "-1"}))
         retentions = []
 
         def look(said: str) -> None:

@@ -19,10 +19,10 @@ from harness.raw_client import node_log
 from integration.acked_records import AckedRecords
 from integration.refused_node import EXIT_SECONDS, run_node
 from klamm.client import Admin, NewTopic
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.settings.node_config import Address
 from klamm.controller.config import ControllerConfig
-from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.raft.contract import REGULAR, DataFolderError
 from klamm.controller.raft.durable_files import DiskFiles
 from klamm.controller.raft.journal import Journal
@@ -296,7 +296,7 @@ def test_rule_25_the_only_controller_waits_for_a_human(tmp_path: Path, combined:
 def _add_command_of_a_newer_version(folder: Path) -> None:
     disk = DiskFiles()
     journal = Journal.open(disk, folder, VoteStore.open(disk, folder))
-    command = Command(decision_version=CURRENT + 1, become_controller={})
+    command = Command(decision_version=METADATA_VERSION + 1, become_controller={})
     journal.add(REGULAR + command.SerializeToString(), journal.last_index + 1, journal.last_term)
     journal.sync()
     journal._destroy()

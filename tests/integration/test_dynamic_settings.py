@@ -129,21 +129,16 @@ def test_the_command_the_console_and_a_backup_have_the_settings_of_groups(tmp_pa
         def own(option: str) -> Any:
             return json.loads(run(f"configs describe {option} --json"))
 
-        (tmp_path / "file").write_text("metrics: *\n")
-        run(f"configs alter --client-metrics all --from-file {tmp_path}/file")
-        run("configs alter listener.name.kafka.max.connections=70")
+        (tmp_path / "file").write_text("listener.name.kafka.max.connections: 70\n")
+        run(f"configs alter --from-file {tmp_path}/file")
         for group in ("a/b", "kept"):
             run(f"configs alter --group {group} {SESSION}=50000")
         asyncio.run(set_in_the_console(servers, "a/b", "55000"))
         run(f"backup {tmp_path}/backup")
         run(f"configs alter --group a/b --delete-config {SESSION}")
         run(f"configs alter --group kept {SESSION}=60000")
-        run("configs alter --client-metrics all --delete-config metrics")
         run("configs alter --delete-config listener.name.kafka.max.connections")
         assert json.loads(run("configs list --json")) == [{"type": "group", "name": "kept"}]
         run(f"restore {tmp_path}/backup")
         assert (own("--group a/b"), own("--group kept")) == ({SESSION: "55000"}, {SESSION: "60000"})
-        assert (own("--client-metrics all"), own("")) == (
-            {"metrics": "*"},
-            {"listener.name.kafka.max.connections": "70"},
-        )
+        assert own("") == {"listener.name.kafka.max.connections": "70"}

@@ -9,7 +9,6 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Final
 
-from ....cluster.features import GROUP_FEATURES_ARE_OFF
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, TopicIdPartition
 from ...coordination.append_errors import error_of_append
@@ -36,18 +35,12 @@ _NOTHING_TO_DELETE: Final = Outcome(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "There
 class OffsetAdmin:
     """One per broker."""
 
-    def __init__(
-        self, keeper: StateKeeper, shard_of: Callable[[str], GroupShard | ErrorCode], is_on: Callable[[], bool]
-    ) -> None:
-        """`is_on` says whether the cluster has share groups."""
+    def __init__(self, keeper: StateKeeper, shard_of: Callable[[str], GroupShard | ErrorCode]) -> None:
         self._keeper = keeper
         self._leaders = keeper.leaders
         self._shard_of = shard_of
-        self._is_on = is_on
 
     def _find(self, group_id: str, *, create: bool = False) -> tuple[GroupShard, GroupEntry, ShareGroup] | Refused:
-        if not self._is_on():
-            return Refused(ErrorCode.UNSUPPORTED_VERSION, GROUP_FEATURES_ARE_OFF)
         shard = self._shard_of(group_id)
         if isinstance(shard, ErrorCode):
             return Refused(shard, shard.message)
@@ -98,7 +91,7 @@ class OffsetAdmin:
     async def _leader_epochs(self, group_id: str, resets: Sequence[PartitionReset]) -> dict[TopicIdPartition, int]:
         """The current leader epochs. They let a leader detect offsets that a later unclean election has reused."""
         shard = self._shard_of(group_id)
-        if isinstance(shard, ErrorCode) or not self._is_on():
+        if isinstance(shard, ErrorCode):
             return {}
         id_of = shard.context.factory.topics.id_of
         wanted = [TopicIdPartition(found, number) for name, number, _ in resets if (found := id_of(name)) is not None]

@@ -1,4 +1,4 @@
-"""ApiVersions (key 18): the supported versions of each API, read from `table.py`, with one exception for Java.
+"""ApiVersions (key 18): the supported versions of each API, read from `table.py`.
 
 Versions 0 to 5. 1 adds the throttle time; 2 is the same; 3 is flexible, names the client's software (KIP-511) and
 lists features (KIP-584); 4 may list features whose minimum level is 0; 5 says which broker of which cluster the client
@@ -6,57 +6,42 @@ wants to reach (KIP-1242).
 
 Only the features that Klamm has are listed. eligible.leader.replicas.version says that replicas outside of the ISR may
 be known to be complete (KIP-966). group.version tells clients that the consumer protocol of KIP-848 is available.
-transaction.version 2 tells them the same of the transactions of KIP-890, once every registered broker serves them.
-metadata.version is the format of the controllers' log. UpdateFeatures raises it after an upgrade of all nodes. No
-client library depends on it, but tools derive the cluster's release from it: without it, Kafbat UI assumes a release
-that lacks IncrementalAlterConfigs. kraft.version 1 says that controllers can be added and removed (KIP-853): it comes
-with a certain metadata.version. So do share.version and streams.version, whose level of the metadata Kafka does not
-have: it is shown as the one before.
+transaction.version 2 tells them the same of the transactions of KIP-890, and kraft.version 1 that controllers can be
+added and removed (KIP-853). metadata.version is the format of the controllers' log, and the only level that can change.
+No client library depends on it, but tools derive the cluster's release from it: without it, Kafbat UI assumes a release
+that lacks IncrementalAlterConfigs.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import replace
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from ....cluster.broker import TRANSACTION_VERSION
-from ....cluster.features import (
-    CONTROLLERS_CHANGEABLE_LEVEL,
-    KAFKA_4_4_LEVEL,
-    METADATA_LEVEL_MIN,
-    METADATA_VERSION_FEATURE,
-    shown_level,
-)
+from ....cluster.features import METADATA_VERSION, METADATA_VERSION_FEATURE
 from ....proto.errors import ErrorCode
-from ....proto.group_features import GROUP_FEATURES, group_feature_levels
 from ....proto.identifiers import NONE_ID
 from ..context import RequestContext
 from ..messages import NO_THROTTLE, encoded, get, make, response_schema
 from ..table import APIS, Api
 
 API_VERSIONS_KEY: Final = 18
-_UPDATE_FEATURES_KEY: Final = 57
-
-
-class _Feature(NamedTuple):
-    name: str
-    min_level: int
-    level: int  # the highest supported level
-
-
-_TRANSACTIONS: Final = "transaction.version"
-_CONTROLLERS: Final = "kraft.version"
-_FEATURES: Final = (
-    _Feature("eligible.leader.replicas.version", 0, 1),
-    _Feature("group.version", 0, 1),
-    _Feature(_CONTROLLERS, 0, 1),
-    _Feature(METADATA_VERSION_FEATURE, METADATA_LEVEL_MIN, KAFKA_4_4_LEVEL),
-    *(_Feature(name, 0, level) for name, level in GROUP_FEATURES.items()),
-    _Feature(_TRANSACTIONS, 0, TRANSACTION_VERSION),
-)
+FIXED_LEVELS: Final = {
+    "eligible.leader.replicas.version": 1,
+    "group.version": 1,
+    "kraft.version": 1,
+    "share.version": 2,
+    "streams.version": 1,
+    "transaction.version": 2,
+}
+"""The features that have the same level in every cluster."""
+_LOWEST_LISTED_METADATA_VERSION: Final = 24
+"""4.0-IV2. Like the minimum of 0 for the other features, it is only listed: no cluster can be lowered to it."""
+_SUPPORTED_LEVELS: Final = {
+    **{name: (0, level) for name, level in FIXED_LEVELS.items()},
+    METADATA_VERSION_FEATURE: (_LOWEST_LISTED_METADATA_VERSION, METADATA_VERSION),
+}
 _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
 
@@ -66,9 +51,7 @@ def handle(request: Any, context: RequestContext) -> bytes:
     if version >= 3 and (error := _error(request, context)):
         return encode_error(version, error)
     image = context.broker.image()
-    # client case: result-for-each-feature
-    is_java = get(request, "client_software_name", "") == "apache-kafka-java"
-    return _encode_all(version, is_java, image.transaction_version, image.metadata_version, image.end_offset)
+    return _encode_all(version, image.metadata_version, image.end_offset)
 
 
 def _error(request: Any, context: RequestContext) -> ErrorCode:
@@ -96,16 +79,10 @@ def unsupported_version() -> bytes:
 
 
 @lru_cache(maxsize=16)
-def _encode_all(
-    version: int, is_java: bool, transaction_version: int, metadata_version: int, metadata_end_offset: int
-) -> bytes:
+def _encode_all(version: int, metadata_version: int, metadata_end_offset: int) -> bytes:
     """Most connections begin with this response, and encoding it takes as long as the rest of a login."""
-    levels = transaction_version, metadata_version
-    features = _features(version, *levels, metadata_end_offset) if version >= 3 else {}
-    apis = dict(APIS)
-    if is_java:  # update_features.py says why
-        apis[_UPDATE_FEATURES_KEY] = replace(APIS[_UPDATE_FEATURES_KEY], max_version=1)
-    return encoded(_response(version, ErrorCode.NONE, apis.values(), **features))
+    features = _features(version, metadata_version, metadata_end_offset) if version >= 3 else {}
+    return encoded(_response(version, ErrorCode.NONE, APIS.values(), **features))
 
 
 def _response(version: int, error: ErrorCode, apis: Iterable[Api], **features: Any) -> Any:
@@ -130,34 +107,20 @@ def _min_version(api: Api) -> int:
     return api.min_version if api.advertised_min_version is None else api.advertised_min_version
 
 
-def finalized_levels(transaction_version: int, metadata_version: int) -> dict[str, int]:
-    """The level of each feature that holds now; 0 means that it is off. The arguments are fields of the image."""
-    return {feature.name: feature.level for feature in _FEATURES} | {
-        METADATA_VERSION_FEATURE: min(shown_level(metadata_version), KAFKA_4_4_LEVEL),
-        **group_feature_levels(metadata_version),
-        _CONTROLLERS: int(metadata_version >= CONTROLLERS_CHANGEABLE_LEVEL),
-        _TRANSACTIONS: transaction_version,
-    }
-
-
-def _features(
-    version: int, transaction_version: int, metadata_version: int, metadata_end_offset: int
-) -> dict[str, Any]:
+def _features(version: int, metadata_version: int, metadata_end_offset: int) -> dict[str, Any]:
     schema = _schema(version)
-    finalized = finalized_levels(transaction_version, metadata_version)
+    finalized = {**FIXED_LEVELS, METADATA_VERSION_FEATURE: metadata_version}
     return {
         "supported_features": tuple(
-            make(
-                schema.SupportedFeatureKey, name=feature.name, min_version=feature.min_level, max_version=feature.level
-            )
-            for feature in _FEATURES
+            make(schema.SupportedFeatureKey, name=name, min_version=lowest, max_version=highest)
+            for name, (lowest, highest) in sorted(_SUPPORTED_LEVELS.items())
             # Clients that know no version above 3 treat a minimum level of 0 as an error.
-            if feature.min_level or version >= 4
+            if lowest or version >= 4
         ),
         "finalized_features_epoch": metadata_end_offset,
         "finalized_features": tuple(
             make(schema.FinalizedFeatureKey, name=name, min_version_level=level, max_version_level=level)
-            for name, level in finalized.items()
-            if level  # a feature at level 0 is off, and Kafka leaves it out
+            for name, level in sorted(finalized.items())
+            if level  # a broker that has no metadata yet does not know metadata.version
         ),
     }

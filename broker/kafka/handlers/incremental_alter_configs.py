@@ -1,7 +1,7 @@
 """IncrementalAlterConfigs (key 44), versions 0 and 1 (flexible): changes single settings (KIP-339).
 
-The broker changes log levels itself (`membership/config_changes.py`). For topics, brokers, groups and subscriptions to
-client metrics, the controllers hold the rules (`controller/decisions/configs.py`).
+The broker changes log levels itself (`membership/config_changes.py`). For topics, brokers and groups, the
+controllers hold the rules (`controller/decisions/configs.py`).
 """
 
 from __future__ import annotations

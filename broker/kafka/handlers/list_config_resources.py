@@ -1,6 +1,6 @@
 """ListConfigResources (key 74), versions 0 and 1: the names of all resources that have settings.
 
-0    only client metrics (KIP-714)
+0    only subscriptions to client metrics (KIP-714), of which Klamm has none
 1    any type (KIP-1142)
 """
 

@@ -19,7 +19,6 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Final
 
-from ....cluster.features import LOGS_COMPARED_LEVEL
 from ....cluster.image import MetadataImage, PartitionImage
 from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignmentsCommand
 from ....proto.identifiers import BrokerEpoch, BrokerId
@@ -86,7 +85,7 @@ class MoveChecks:
         """The state of the partition, if its move waits for the word of this replica."""
         image = self._image()
         found = image.partition(partition.topic_id_partition.topic_id, partition.key[1])
-        if found is None or partition.closed is not None or image.metadata_version < LOGS_COMPARED_LEVEL:
+        if found is None or partition.closed is not None:
             return None
         target = set(found.target_replicas)
         asked = target.intersection(found.adding_replicas) or target

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ....cluster.image import MetadataImage
 from ....proto.command_pb2 import Command, ReplicaFailedCommand
-from ....proto.errors import KafkaStorageError, NetworkError, PolicyViolationError, UnsupportedVersionError
+from ....proto.errors import KafkaStorageError, NetworkError, PolicyViolationError
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
 from ...log.damage import DamagedRange
@@ -269,8 +269,6 @@ class Repairs:
         topic_id, number = partition.key
         try:
             return (await self._ask(peer, FetchRangeRequest(topic_id=topic_id, partition=number))).is_intact
-        except UnsupportedVersionError:
-            return True  # an older broker hands over at once if it is not
         except NetworkError:
             return False
 

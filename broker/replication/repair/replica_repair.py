@@ -9,7 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from ....proto.errors import ErrorCode, KafkaError, NetworkError, UnsupportedVersionError
+from ....proto.errors import ErrorCode, KafkaError, NetworkError
 from ....proto.identifiers import NONE_ID, BrokerId
 from ....proto.records.batch import batches
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
@@ -165,7 +165,7 @@ class ReplicaRepair:
             response = await self._ask(peer, request)
             if response.error_code:
                 raise NetworkError(ErrorCode.of(response.error_code).name)
-        except (NetworkError, UnsupportedVersionError) as error:
+        except NetworkError as error:
             logger.debug("repair_unanswered partition=%s peer=%d error=%s", self._partition, peer, error)
             self.silent.add(peer)
             return None

@@ -198,7 +198,6 @@ class Standing:
     is_overruled: bool = False  # it has not followed any leader since an unclean election that somebody asked for
     must_keep: bool = False  # the controllers have not compared its log, so its high watermark may say too little
     was_disputed: bool = False  # it has refused to delete these records before
-    controllers_decide: bool = True  # False: with this metadata.version, no unclean election is marked as such
     keeps_copy: bool = False  # it copies the log again for its own reasons (rule 41), and its log was once complete
     set_aside: range = range(0)  # offsets of which a copy is on disk
 
@@ -238,7 +237,6 @@ def guard_cut(
         if lacked >= response.diverging_epoch[1]:
             lacked = max(lacked, explanation.gap_end_offset)
         is_committed = lacked < standing.high_watermark
-        is_overruled = is_overruled or (is_committed and not standing.controllers_decide)
         if lacked < end and not is_overruled and (is_committed or standing.must_keep):
             return StopFollowing(Objection.COMMITTED if is_committed else Objection.UNCOMPARED, lacked, end)
         if lacked < end and (is_overruled or standing.was_disputed):

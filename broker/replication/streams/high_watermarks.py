@@ -40,7 +40,7 @@ async def ask_leaders(
 async def _ask(
     image: MetadataImage, leader: BrokerId, names: list[TopicPartition], network: NodeNetwork
 ) -> dict[TopicPartition, Offset]:
-    """Empty if it does not answer, or is of a version that cannot."""
+    """Empty if it does not answer."""
     broker = image.brokers.get(leader)
     endpoint = None if broker is None else broker.endpoint_for_brokers
     if endpoint is None:

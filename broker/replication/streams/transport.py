@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 
 from ....cluster.broker import Endpoint
-from ....proto.errors import NetworkError, UnsupportedVersionError
+from ....proto.errors import NetworkError
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse, ReplicaFetchRequest, ReplicaFetchResponse
 from ....proto.replication_pb2_grpc import ReplicationStub
 from ....transport.channels import replica_channel
@@ -39,7 +39,7 @@ class ReplicaTransport(Protocol):
     def open(self, endpoint: Endpoint) -> ReplicaStream: ...
 
     async def fetch_range(self, endpoint: Endpoint, request: FetchRangeRequest) -> FetchRangeResponse:
-        """:raises NetworkError: there was no answer in time. :raises UnsupportedVersionError: the broker is too old."""
+        """:raises NetworkError: there was no answer in time."""
 
 
 class _GrpcReplicaStream:
@@ -91,8 +91,7 @@ class GrpcReplicaTransport:
             stub: Any = ReplicationStub(channel)
             response: FetchRangeResponse = await stub.FetchRange(request, timeout=_RANGE_SECONDS)
         except grpc.aio.AioRpcError as error:
-            is_old = error.code() is grpc.StatusCode.UNIMPLEMENTED
-            raise (UnsupportedVersionError if is_old else NetworkError)(_reason(error)) from error
+            raise NetworkError(_reason(error)) from error
         finally:
             await channel.close()
         return response

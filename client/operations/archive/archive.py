@@ -33,12 +33,8 @@ from .confinement import check_names, check_plain, check_tree
 from .scan import DamagedPart, IntactBatch, belongs_to, scan_file
 from .share_groups import ShareRow, snapshot_of
 
-VERSION: Final = 9
-_VERSIONS_READ: Final = range(1, VERSION + 1)
-"""Version 1 had no quotas, version 2 no folders of topics, version 3 did not tell whether they are complete,
-version 4 had no leader epochs and did not know the sizes of files, version 5 did not know where each file ends,
-version 6 had no settings of groups, the batches of version 7 did not tell their partition, and version 8 had no share
-groups."""
+VERSION: Final = 10
+"""The format of the first release. Lower numbers are from development builds."""
 LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
 """They decide which records a topic keeps."""
 MANIFEST: Final = "cluster.json"
@@ -98,12 +94,12 @@ class ArchivedTopic:
     """By partition and name of the file: the offset after its last record. So the loss of a file can be named."""
     lost: Sequence[Damage] = ()
     """The offsets of damaged files that the cluster no longer had when the files were repaired."""
-    stamp: int | None = None
-    """31 bits that tell its files from those of other topics. None in older backups."""
+    stamp: int = 0
+    """31 bits that tell its files from those of other topics."""
 
     def owner_id(self, partition: int) -> int:
         """The id that a partition's batches carry in the producer id field, where their checksum covers it."""
-        return NONE_ID if self.stamp is None else self.stamp << 32 | partition
+        return self.stamp << 32 | partition
 
     def with_file_end(self, partition: int, name: str, end_offset: int | None) -> ArchivedTopic:
         """Notes where a file ends; None if it is gone for good."""
@@ -128,8 +124,6 @@ class Manifest:
     users: list[str] = field(default_factory=list)
     """Only their names. What is stored of their passwords has a file of its own."""
     group_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    client_metrics: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """The settings of each subscription."""
     share_groups: Mapping[str, list[ShareRow]] = field(default_factory=dict)
 
     def access_control_entries(self) -> list[AccessControlEntry]:
@@ -359,7 +353,7 @@ class ArchivedPartition:
         return None if last is None else last[0].offset + 1
 
     def last_record(self) -> tuple[DecodedRecord, int] | None:
-        """The last intact one, with its leader epoch, which older backups have as 0. None if there is none."""
+        """The last intact one, with its leader epoch. None if there is none."""
         for _, data, parts in self.scan(backwards=True):
             for part in reversed(parts):
                 if isinstance(part, IntactBatch):
@@ -468,32 +462,34 @@ class ArchivedPartition:
 
 
 def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
-    """Returns None if there is no file, and whether its checksum is right. Older versions have none.
+    """Returns None if there is no file, and whether its checksum is right.
 
     :raises KafkaConfigurationError: it cannot be read
     """
     try:
         content = json.loads(path.read_text(encoding="utf-8"))
         checksum = content.pop("checksum", None)
-        is_intact = checksum is None or checksum == _checksum(content)
-        if content.pop("version") not in _VERSIONS_READ:
-            raise KafkaConfigurationError(f"{path} is of another version of klamm")
+        is_intact = checksum == _checksum(content)
+        if content.pop("version") != VERSION:
+            raise KafkaConfigurationError(
+                f"{path} was written by another version of Klamm; use that version, or another directory"
+            )
         topics = [
-            ArchivedTopic(**{"folder": topic["name"], **topic, "lost": [Damage(*row) for row in topic.get("lost", ())]})
+            ArchivedTopic(**{**topic, "lost": [Damage(*row) for row in topic["lost"]]})
             for topic in content.pop("topics")
         ]
         for topic in topics:
             check_names(topic.folder, (name for ends in topic.file_ends.values() for name in ends))
-            if not NONE_ID <= topic.owner_id(0) < 2**63:
+            if not 0 <= topic.owner_id(0) < 2**63:
                 raise ValueError("a stamp is out of range")
         groups = {name: [(t, p, o) for t, p, o in rows] for name, rows in content.pop("groups").items()}
-        shares = {name: [(t, p, o, r) for t, p, o, r in rows] for name, rows in content.pop("share_groups", {}).items()}
+        shares = {name: [(t, p, o, r) for t, p, o, r in rows] for name, rows in content.pop("share_groups").items()}
         manifest = Manifest(topics=topics, groups=groups, share_groups=shares, **content)
         for row in (row for rows in shares.values() for row in rows):
             snapshot_of(row)
         manifest.access_control_entries()  # a restore would only notice after it has begun
         manifest.client_quotas()
-        for own in (*manifest.group_settings.values(), *manifest.client_metrics.values()):
+        for own in manifest.group_settings.values():
             if not all(isinstance(value, str) for value in own.values()):
                 raise ValueError("a setting is not a string")
         return manifest, is_intact

@@ -32,7 +32,7 @@ from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopi
 from .comparison import SILENT_S_MAX, compare
 from .repair import repair
 from .schema_log import SCHEMAS_TOPIC
-from .settings import read_settings
+from .settings import read_group_settings
 from .share_groups import ShareRow, read_share_group
 
 Row = TypeVar("Row", bound=tuple[Any, ...])
@@ -238,7 +238,7 @@ def _with_earlier(before: Manifest | None, now: Manifest) -> Manifest:
     names = {topic.name for topic in now.topics}
     renewed = {topic.name for topic in now.topics if not topic.has_old_offsets}
     earlier = {topic.folder: topic for topic in before.topics}
-    continued = [_continued(earlier.get(topic.folder), topic, before.time) for topic in now.topics]
+    continued = [_continued(earlier.get(topic.folder), topic) for topic in now.topics]
     return replace(
         now,
         topics=sorted([*continued, *(topic for topic in before.topics if topic.name not in names)], key=_name),
@@ -257,13 +257,13 @@ def _with_earlier_rows(
     return {group: rows for group, rows in groups.items() if rows}
 
 
-def _continued(before: ArchivedTopic | None, now: ArchivedTopic, time_before: str) -> ArchivedTopic:
+def _continued(before: ArchivedTopic | None, now: ArchivedTopic) -> ArchivedTopic:
     """The topic as it is now, with what is known of its files."""
     if before is None:
         return now
     return replace(
         now,
-        complete_at=before.complete_at or (time_before if before.is_complete else None),  # older versions had one time
+        complete_at=before.complete_at,
         sizes_bytes=before.sizes_bytes,
         end_offsets=before.end_offsets,
         may_lack_deletions=before.may_lack_deletions,
@@ -310,7 +310,6 @@ async def _describe(
         settings=_changed(described[everywhere], "CLUSTER"),
         groups=groups or {},
         share_groups=share_groups,
-        client_metrics=await read_settings(admin, ConfigResourceType.CLIENT_METRICS),
         acls=await _acls(admin),
         quotas=[quota._asdict() for quota in await admin.describe_client_quotas()],
         users=sorted({each.user for each in await admin.describe_user_scram_credentials()}),
@@ -320,7 +319,7 @@ async def _describe(
 async def _with_group_settings(admin: AsyncAdmin, now: Manifest, before: Manifest | None, copied: Copied) -> Manifest:
     """Adds the settings of groups. If the user may not see them, those of the previous backup are kept."""
     try:
-        return replace(now, group_settings=await read_settings(admin, ConfigResourceType.GROUP))
+        return replace(now, group_settings=await read_group_settings(admin))
     except GroupAuthorizationFailedError as error:
         copied.skipped.append(f"the settings of groups: {error}")
         return now if before is None else replace(now, group_settings=before.group_settings)
@@ -378,10 +377,7 @@ async def _repair(
     copied: Copied,
     save: Callable[[ArchivedTopic], None],
 ) -> None:
-    """Checks the files of earlier backups, and repairs them.
-
-    :raises KafkaConfigurationError: an older backup has lost files, and did not note what they had
-    """
+    """Checks the files of earlier backups, and repairs them."""
 
     async def read(partition: TopicPartition, begin: int, end: int) -> AsyncIterator[ConsumerRecord]:
         left_out = Copied()
@@ -394,8 +390,6 @@ async def _repair(
     def save_repaired(repaired: ArchivedTopic) -> None:
         save(replace(repaired, sizes_bytes=()))  # they change now
 
-    if not known.file_ends and archive.lacks_files(known) and not archive.damage(known):
-        raise KafkaConfigurationError("files of earlier backups are missing; put them back, or use a new directory")
     repaired, lost = await repair(archive, known, topic, consumer, read, save_repaired)
     copied.repaired += [each.describe(topic.name) for each in repaired]
     copied.lost += [each.describe(topic.name) for each in lost]

@@ -18,7 +18,7 @@ from ....proto.errors import (
     KafkaTimeoutError,
     error_for,
 )
-from ....proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX, TopicPartition
+from ....proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, TopicPartition
 from ....proto.records.codec import DecodedRecord
 from ...admin import AsyncAdmin
 from ...arguments import FOR_ANY_RECORD
@@ -27,7 +27,7 @@ from ...consume.positions import EARLIEST, LATEST
 from ...producer import AsyncProducer
 from ...structs import ConfigResource, ConfigResourceType, NewTopic, RecordMetadata, TopicInfo
 from ..queues import TAKES_DEAD_LETTERS
-from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
 from .restored import Restored
 from .rights import note_missing_rights, restore_quotas, restore_rights
 from .schema_log import SCHEMAS_TOPIC, Filler, as_restored, is_schema_log, restored_until
@@ -36,23 +36,18 @@ from .share_groups import restore_share_groups, with_new_origins
 
 _WHILE_RESTORING: Final = {
     "cleanup.policy": "delete",
-    "max.message.bytes": str(USUAL_BATCH_BYTES_MAX),
+    "max.decompressed.message.bytes": str(RECORD_BATCH_BYTES_MAX),
+    "max.message.bytes": str(RECORD_BATCH_BYTES_MAX),
     "message.timestamp.after.max.ms": str(2**63 - 1),
     "message.timestamp.before.max.ms": str(2**63 - 1),
     "message.timestamp.type": "CreateTime",
     "retention.bytes": "-1",
     "retention.ms": "-1",
 }
-"""Topic settings during a restore. Without them, old records would be refused, deleted or given today's time."""
-_WITH_LARGE_RECORDS: Final = dict.fromkeys(
-    ("max.decompressed.message.bytes", "max.message.bytes"), str(RECORD_BATCH_BYTES_MAX)
-)
-"""Further settings, if the cluster accepts them. The topic may have had higher limits in the past."""
+"""Topic settings during a restore. Without them, old or large records would be refused, deleted or redated."""
 _POLICY: Final = "cleanup.policy"
-_LARGE_RECORDS_LEVEL: Final = 33
 _PRODUCER: Final[dict[str, Any]] = {"compression_type": "zstd", **FOR_ANY_RECORD}
 """A topic can have larger records than producers send by default."""
-_KEEP_RECORDS: Final = tuple(f"log.{name}" for name in LIFETIME_SETTINGS)
 _NO_RETENTION: Final = {"retention.bytes": "-1", "retention.ms": "-1"}
 _UNCONFIRMED_MAX: Final = 50_000
 _UNCONFIRMED_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -124,7 +119,6 @@ async def restore(
         elif not topics:
             await note_missing_rights(admin, manifest, restored)
         if not is_empty:
-            chosen = [topic if topic.lifetime else _with_inherited(topic, differing) for topic in chosen]
             restored.settings_left_out = {} if topics else differing
         else:  # before the topics, or a shorter retention could delete their old records at once
             await restore_cluster_settings(admin, manifest, restored)
@@ -134,12 +128,13 @@ async def restore(
         places: dict[TopicPartition, list[int]] = {}
         cluster = await admin.describe_cluster()
         brokers = len({broker.node_id for broker in cluster.brokers})
-        usual = _WHILE_RESTORING | (_WITH_LARGE_RECORDS if cluster.metadata_version >= _LARGE_RECORDS_LEVEL else {})
         async with AsyncProducer(**settings | _PRODUCER) as producer:
             for topic in chosen:
                 keeps_offsets = is_schema_log(archive, topic)
                 # A registry refuses a topic that is not compacted, and may be running.
-                meanwhile = {name: value for name, value in usual.items() if not keeps_offsets or name != _POLICY}
+                meanwhile = {
+                    name: value for name, value in _WHILE_RESTORING.items() if not keeps_offsets or name != _POLICY
+                }
                 if topic.name not in there:
                     await admin.create_topics([_new(topic, min(topic.replication_factor, brokers), meanwhile)])
                     if topic.replication_factor > brokers:
@@ -244,12 +239,6 @@ async def _with_lifetime(admin: AsyncAdmin, topics: list[ArchivedTopic]) -> list
     return [replace(topic, settings={**differing(topic), **topic.settings}) for topic in topics]
 
 
-def _with_inherited(topic: ArchivedTopic, cluster_wide: Mapping[str, str]) -> ArchivedTopic:
-    """Older backups do not say what applied to a topic. The cluster-wide settings of their last night come closest."""
-    inherited = {name.removeprefix("log."): value for name, value in cluster_wide.items() if name in _KEEP_RECORDS}
-    return replace(topic, settings={**inherited, **topic.settings})
-
-
 async def _loses_records(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
     """True if the topic has already lost its first records again, or they are older or more than it keeps."""
     partitions = [TopicPartition(topic.name, number) for number in range(topic.partitions)]
@@ -302,8 +291,6 @@ async def _prepare(
     own = {entry.name: entry.value for entry in entries if entry.source == "TOPIC"}
     if meanwhile.items() <= own.items():
         return _final(topic, meanwhile)
-    if _WHILE_RESTORING.items() <= own.items():  # the cluster was upgraded since the interruption
-        return _final(topic, _WHILE_RESTORING)
     firsts = _first_records(archive, topic)
     if any(done) or all(first is None for first in firsts):
         return {}

@@ -6,7 +6,7 @@ to restore it.
 
 from __future__ import annotations
 
-from ....proto.access_control import AccessControlEntry, is_address
+from ....proto.access_control import AccessControlEntry
 from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaConfigurationError, KafkaError
 from ...admin import AsyncAdmin
 from ...admin.security import StoredCredential
@@ -36,8 +36,7 @@ async def note_missing_rights(admin: AsyncAdmin, manifest: Manifest, restored: R
 
 async def restore_quotas(admin: AsyncAdmin, manifest: Manifest, restored: Restored, *, replaces: bool) -> None:
     """Restores quotas. Users, client ids and addresses that already have quotas keep them, unless `replaces` is set."""
-    # Older clusters took quotas for names of hosts. They never applied, and are refused now.
-    quotas = [quota for quota in manifest.client_quotas() if is_address(quota.entity.get("ip") or "::")]
+    quotas = manifest.client_quotas()
     if quotas and not replaces:
         there = {frozenset(quota.entity.items()) for quota in await admin.describe_client_quotas()}
         quotas = [quota for quota in quotas if frozenset(quota.entity.items()) not in there]

@@ -32,12 +32,12 @@ class DamagedPart(NamedTuple):
 
     position: int
     first_offset: int
-    end_offset: int | None  # None: at the end of the last file of an older backup, which did not note it
+    end_offset: int | None  # None: at the end of the last file, if the backup was interrupted before it noted that
 
 
 def belongs_to(header: RecordBatchHeader, owner_id: int) -> bool:
-    """False for a batch of another partition. Older backups, and their batches, have -1 and cannot tell."""
-    return owner_id == NONE_ID or header.producer_id in (owner_id, NONE_ID)
+    """False for a batch of another partition. An `owner_id` of -1 accepts every batch."""
+    return owner_id in (NONE_ID, header.producer_id)
 
 
 def scan_file(

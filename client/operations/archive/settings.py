@@ -1,38 +1,34 @@
-"""Copies and restores the settings of groups, and the subscriptions to client metrics."""
+"""Copies and restores the settings of groups and the cluster-wide ones."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Final
 
-from ....proto.errors import GroupAuthorizationFailedError, KafkaError, KafkaTimeoutError, UnsupportedVersionError
+from ....proto.errors import GroupAuthorizationFailedError, KafkaError, KafkaTimeoutError
 from ...admin import AsyncAdmin
 from ...structs import ConfigResource, ConfigResourceType
 from .archive import Manifest
 from .restored import Restored
 
 _RESOURCES_A_REQUEST: Final = 500
-_WORDS: Final = {
-    ConfigResourceType.GROUP: "group",
-    ConfigResourceType.CLIENT_METRICS: "subscription",
-    ConfigResourceType.BROKER: "cluster",
-}
+_WORDS: Final = {ConfigResourceType.GROUP: "group", ConfigResourceType.BROKER: "cluster"}
 _OF_A_LISTENER: Final = "listener.name."
 
 
-async def read_settings(admin: AsyncAdmin, resource_type: ConfigResourceType) -> dict[str, Mapping[str, str]]:
-    """The own settings of all groups, or of all subscriptions, by their names.
+async def read_group_settings(admin: AsyncAdmin) -> dict[str, Mapping[str, str]]:
+    """Returns the settings that are set on each group, by group id.
 
     :raises GroupAuthorizationFailedError: the user may not see those of a group
     """
-    resources, settings = await _listed(admin, resource_type), {}
+    resources, settings = await admin.list_config_resources([ConfigResourceType.GROUP]), {}
     for start in range(0, len(resources), _RESOURCES_A_REQUEST):
         try:
             described = await admin.describe_configs(resources[start : start + _RESOURCES_A_REQUEST])
         except GroupAuthorizationFailedError as error:
             raise GroupAuthorizationFailedError(f"{error}; that takes DescribeConfigs on the group") from None
         for resource, entries in described.items():
-            settings[resource.name] = {each.name: each.value for each in entries if each.source == resource_type.name}
+            settings[resource.name] = {each.name: each.value for each in entries if each.source == "GROUP"}
     return {name: own for name, own in settings.items() if own}
 
 
@@ -47,25 +43,15 @@ async def restore_cluster_settings(admin: AsyncAdmin, manifest: Manifest, restor
 
 
 async def restore_settings(admin: AsyncAdmin, manifest: Manifest, restored: Restored) -> None:
-    """Groups and subscriptions that have settings in the cluster keep those."""
-    for resource_type, saved in (
-        (ConfigResourceType.GROUP, manifest.group_settings),
-        (ConfigResourceType.CLIENT_METRICS, manifest.client_metrics),
-    ):
-        there = {resource.name for resource in await _listed(admin, resource_type)} if saved else set()
-        for name in sorted(saved.keys() - there):
-            await _try_to_set(admin, ConfigResource(resource_type, name, saved[name]), restored)
-
-
-async def _listed(admin: AsyncAdmin, resource_type: ConfigResourceType) -> list[ConfigResource]:
-    try:
-        return await admin.list_config_resources([resource_type])
-    except UnsupportedVersionError:  # an older cluster has none
-        return []
+    """Restores the settings of groups. A group that already has settings in the cluster keeps them."""
+    saved = manifest.group_settings
+    there = await admin.list_config_resources([ConfigResourceType.GROUP]) if saved else []
+    for name in sorted(saved.keys() - {resource.name for resource in there}):
+        await _try_to_set(admin, ConfigResource(ConfigResourceType.GROUP, name, saved[name]), restored)
 
 
 async def _try_to_set(admin: AsyncAdmin, resource: ConfigResource, restored: Restored) -> None:
-    """This cluster may have other limits, or be older."""
+    """Notes a refusal and goes on, because this cluster may have other limits."""
     try:
         await admin.alter_configs([resource])
     except KafkaError as error:

@@ -14,7 +14,6 @@ SWITCHES: Final = {
     "abort-after-time-out": ("return not result.error and (", "return False and ("),
     "abort-without-partitions": ("bool(context.begun.transactional_id == abort.transactional_id)", "False"),
     "offset-fetch-reconnect": ("result.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA", "False"),
-    "result-for-each-feature": ('get(request, "client_software_name", "") == "apache-kafka-java"', "False"),
     "overtaking-batch": ("if overtaken is None:\n            return None", "if True:\n            return None"),
     "unknown-producer": ("is_first_leader or header.producer_id <= self.forgotten_up_to", "True"),
     "early-batch": ("if code is not None:", "if False:"),

@@ -120,7 +120,7 @@ MUTANTS: Final = (
             rewrite(
                 brokers,
                 "_records_of_new_incarnation",
-                ("clean or whole or (same_disk and not has_rivals)", "True"),
+                ("clean or intact or (same_disk and len(partition.replicas) == 1)", "True"),
             ),
         ),
         prefer=("power", "kills"),
@@ -166,7 +166,7 @@ MUTANTS: Final = (
         "The leader epochs of a topic that is created again start from the beginning.",
         "KIP-320: consumers of the deleted topic do not notice, and skip the first records of the new one.",
         (1,),
-        (rewrite(state, "decide_delete_topics", ("version >= LEADER_EPOCHS_CONTINUED", "False")),),
+        (rewrite(state, "decide_delete_topics", ("first_leader_epoch > image.first_leader_epoch", "False")),),
         prefer=("topics",),
     ),
     Mutant(

@@ -22,7 +22,7 @@ MUTANTS: Final = (
     Mutant(
         "logs_not_compared_with_metadata",
         "A broker that has no note of its position takes metadata that are older than its logs.",
-        "The folders of an older version have no such note.",
+        "The note can be lost or damaged.",
         (43,),
         (rewrite(MetadataFollower, "_is_refused", ("self._compares_logs and self._are_logs_ahead(image)", "False")),),
         world="recovery",

@@ -34,7 +34,6 @@ from klamm.broker.replication.streams.follower_session import FollowerSession
 from klamm.broker.replication.streams.leader_session import LeaderSession
 from klamm.cluster.partition import LeaderRecoveryState, PartitionImage
 from klamm.cluster.topic_config import TopicConfig
-from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.election import Election, LiveBrokers, PartitionChange
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
@@ -399,7 +398,7 @@ class History:
 
     def _change(self, *, live: frozenset[BrokerId] | None = None, **wanted: Any) -> None:
         active = LiveBrokers(frozenset(self._active) if live is None else live, frozenset())
-        changed = PartitionChange(self._image, active, self.config, CURRENT, **wanted).build()
+        changed = PartitionChange(self._image, active, self.config, **wanted).build()
         if changed is not None:
             self._image = changed
             self.story.append(f"  {changed}")

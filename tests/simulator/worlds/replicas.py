@@ -20,10 +20,9 @@ from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
 from klamm.broker.replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS
-from klamm.cluster.broker import METADATA_VERSION, TRANSACTION_VERSION
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.cluster.problems import Problems
-from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.state import Applied
 from klamm.controller.elections.unclean_recovery import UncleanRecovery
 from klamm.proto.command_pb2 import (
@@ -97,7 +96,6 @@ class SimulatedBroker:
                         previous_broker_epoch=-1 if previous is None else previous,
                         killed_broker_epoch=log_manager.killed_broker_epoch,
                         log_dir_id=log_manager.log_dir_id.bytes,
-                        transaction_version=TRANSACTION_VERSION,
                         metadata_version=METADATA_VERSION,
                         worker_of=self.cluster.workers.get(self.broker_id),
                     ),
@@ -281,7 +279,7 @@ class ReplicaWorld:
         stamped.time_ms = self.now_ms
         stamped.controller_epoch = self.controller.controller_epoch
         stamped.seed = self.random.getrandbits(64)
-        stamped.decision_version = CURRENT
+        stamped.decision_version = METADATA_VERSION
         if stamped.WhichOneof("command") == "create_topics":
             for topic in stamped.create_topics.topics:
                 topic.topic_id = UUID(int=self.random.getrandbits(128), version=4).bytes

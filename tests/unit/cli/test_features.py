@@ -1,4 +1,4 @@
-"""`klamm features` shows Kafka's features of groups, and asks for a safe downgrade by default."""
+"""`klamm features` shows the level of metadata.version, and asks for a safe downgrade by default."""
 
 from __future__ import annotations
 
@@ -14,12 +14,8 @@ def test_describe(monkeypatch: pytest.MonkeyPatch) -> None:
     admin = MagicMock()
     admin.describe_cluster.return_value.configure_mock(metadata_version=33, metadata_version_max=34)
     connect_commands_to(admin, monkeypatch)
-    *rows, _, advice = klamm("features", "describe").stdout.splitlines()[-5:]
-    assert [" ".join(row.split()) for row in rows] == [
-        "metadata.version 33 34",
-        "share.version 0 2",
-        "streams.version 0 1",
-    ]
+    row, _, advice = klamm("features", "describe").stdout.splitlines()[-3:]
+    assert row.split() == ["metadata.version", "33", "34"]
     assert advice.endswith("klamm features upgrade")
 
 

@@ -139,17 +139,6 @@ def test_a_fenced_producer_does_not_repeat_the_call() -> None:
     run(body, GroupFault("HoldProducerSession", ErrorCode.PRODUCER_FENCED))
 
 
-def test_a_broker_that_does_not_know_the_call_is_asked_once() -> None:
-    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
-        for _ in range(3):
-            await producer.commit_transaction()
-            await producer.begin_transaction()
-            await producer.send_and_wait("t", b"2")
-        assert cluster.transactions.calls["HoldProducerSession"] == 1
-
-    run(body, GroupFault("HoldProducerSession", ErrorCode.UNSUPPORTED_VERSION, times=1_000))
-
-
 def test_a_call_that_has_lasted_is_repeated_at_once_however_many_came_before() -> None:
     """Each ends with its login. If the process is killed between two of them, the coordinator does not notice."""
     began_s: list[float] = []

@@ -102,15 +102,6 @@ def test_a_slow_answer_is_no_wrong_clock() -> None:
     assert (broker.clock.offset_ms, broker.deletes) == (1_000, True)
 
 
-def test_a_controller_that_compares_no_clocks_does_not_stop_retention() -> None:
-    broker = Broker(HOUR_MS)
-    broker.clock.answered_without_verdict()
-    assert broker.deletes
-    broker.machine.jump(DAY_MS)
-    broker.clock.answered_without_verdict()
-    assert not broker.deletes
-
-
 @pytest.mark.parametrize(
     ("bases", "nodes", "expected"),
     [

@@ -10,10 +10,9 @@ import pytest
 from harness.fake_controllers import until
 from harness.fake_raft import OUTCOME_UNKNOWN
 from harness.one_controller import OneController, create_command, register_command
-from klamm.cluster.features import METADATA_LEVEL_MAX as NEWEST_LEVEL
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.security.authorization import Authorization
 from klamm.controller.active_controller import PROPOSALS_MAX, new_cluster_id
-from klamm.controller.decisions.decision_version import CONTROLLERS_CHANGEABLE, CURRENT
 from klamm.controller.decisions.limits import ENTRIES_PER_COMMAND_MAX
 from klamm.controller.decisions.state import ControllerState
 from klamm.controller.metadata_log import MetadataLog
@@ -189,12 +188,12 @@ def test_what_the_state_machine_may_not_choose_is_stamped() -> None:
         await activate(node)
         forged = register_command()
         forged.time_ms, forged.controller_epoch, forged.seed = 1, 77, 1
-        forged.decision_version = CURRENT + 1
+        forged.decision_version = METADATA_VERSION + 1
         forged.register_broker.previous_incarnation_alive = True
         assert (await node.submit(forged)).error_code == 0
         stamped = node.raft.proposed[-1]
         assert stamped.controller_epoch == 1
-        assert stamped.decision_version == CURRENT
+        assert stamped.decision_version == METADATA_VERSION
         assert stamped.time_ms > 1_600_000_000_000
         assert not stamped.register_broker.previous_incarnation_alive
         await node.submit(create_command())
@@ -209,74 +208,74 @@ def update_features(level: int, *, validate_only: bool = False, upgrade_type: in
     return Command(request_id=bytes([level]) * 16, update_features=wanted)
 
 
+NEXT = METADATA_VERSION + 1
+
+
+@pytest.fixture
+def next_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets the controller support one more level than the one that its cluster starts with."""
+    for module in ("features", "state"):
+        monkeypatch.setattr(f"klamm.controller.decisions.{module}.METADATA_VERSION", NEXT)
+
+
+@pytest.mark.usefixtures("next_release")
 def test_an_upgrade_alone_never_raises_the_version_of_the_metadata() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
-        assert node.machine.state.decision_version == CURRENT  # a new cluster
-        assert node.machine.image.metadata_version == NEWEST_LEVEL
-        older = replace(node.machine.state, decision_version=3, image=replace(node.machine.image, metadata_version=0))
-        node.machine.restore(older.snapshot())
-        node.raft.decision_version_of_all = CURRENT
+        node.raft.decision_version_of_all = NEXT
         await node.submit(create_command())
-        assert node.raft.proposed[-1].decision_version == 3
-        assert node.machine.state.decision_version == 3
+        assert node.raft.proposed[-1].decision_version == METADATA_VERSION
+        assert (await node.submit(update_features(NEXT, validate_only=True))).error_code == ErrorCode.NONE
+        assert node.machine.state.decision_version == node.machine.image.metadata_version == METADATA_VERSION
 
-        assert (await node.submit(update_features(NEWEST_LEVEL, validate_only=True))).error_code == ErrorCode.NONE
-        assert node.machine.state.decision_version == 3
-        assert (await node.submit(update_features(NEWEST_LEVEL))).error_code == ErrorCode.NONE
-        assert node.machine.state.decision_version == CURRENT
-        assert node.machine.image.metadata_version == NEWEST_LEVEL
-
-    run(test)
-
-
-@pytest.mark.parametrize(
-    ("level", "known", "why"),
-    [
-        (NEWEST_LEVEL, 4, "a controller does not know metadata.version 34"),
-        (NEWEST_LEVEL + 1, CURRENT + 1, "the active controller knows 34"),
-        (24, CURRENT, "cannot become 24"),  # controllers of that version know no such command
-        (21, CURRENT, "cannot be lowered"),
-        (0, CURRENT, "cannot be lowered"),
-    ],
-)
-def test_a_version_that_some_controller_could_not_follow_is_refused(level: int, known: int, why: str) -> None:
-    async def test(node: OneController) -> None:
-        await activate(node)
-        node.machine.restore(replace(node.machine.state, decision_version=3).snapshot())
-        node.raft.decision_version_of_all = known
-        response = await node.submit(update_features(level))
-        assert response.error_code == ErrorCode.INVALID_UPDATE_VERSION
-        assert why in response.error_message
-        assert node.machine.state.decision_version == 3
+        assert (await node.submit(update_features(NEXT))).error_code == ErrorCode.NONE
+        assert node.machine.state.decision_version == node.machine.image.metadata_version == NEXT
+        assert (await node.submit(register_command())).error_code == ErrorCode.UNSUPPORTED_VERSION
+        assert node.raft.proposed[-1].decision_version == NEXT
 
     run(test)
 
 
+@pytest.mark.usefixtures("next_release")
 @pytest.mark.parametrize(
-    ("level", "upgrade_type", "why"),
+    ("level", "upgrade_type", "version_of_all", "why"),
     [
-        (NEWEST_LEVEL, 2, None),  # as it is
-        (NEWEST_LEVEL, 4, "there is no upgrade type 4"),
-        (NEWEST_LEVEL + 1, 2, "a downgrade cannot raise it to 35"),
-        (24, 2, "cannot be lowered without a loss"),
-        (24, 3, "cannot be lowered, not even with a loss"),
+        (METADATA_VERSION, 2, NEXT, None),
+        (NEXT, 1, METADATA_VERSION, "a controller does not know"),
+        (NEXT, 1, NEXT, "broker 1 has an older version"),
+        (NEXT + 1, 1, NEXT + 1, f"the active controller knows {NEXT}"),
+        (NEXT, 2, NEXT, "a downgrade cannot raise it"),
+        (METADATA_VERSION, 4, NEXT, "there is no upgrade type 4"),
+        *((24, upgrade_type, NEXT, "cannot be lowered") for upgrade_type in (1, 2, 3)),
     ],
 )
-def test_no_downgrade_is_safe_so_far(level: int, upgrade_type: int, why: str | None) -> None:
+def test_the_level_is_never_lowered_or_raised_beyond_what_all_nodes_support(
+    level: int, upgrade_type: int, version_of_all: int, why: str | None
+) -> None:
     async def test(node: OneController) -> None:
         await activate(node)
-        node.raft.decision_version_of_all = CURRENT + 1
+        await node.submit(register_command())
+        node.raft.decision_version_of_all = version_of_all
         response = await node.submit(update_features(level, upgrade_type=upgrade_type))
         assert response.error_code == (ErrorCode.INVALID_UPDATE_VERSION if why else ErrorCode.NONE)
         assert (why or "") in response.error_message
-        assert node.machine.image.metadata_version == NEWEST_LEVEL
+        assert node.machine.state.decision_version == node.machine.image.metadata_version == METADATA_VERSION
 
     run(test)
 
 
+def test_a_command_from_before_the_first_release_is_not_applied() -> None:
+    machine = MetadataStateMachine(MetadataLog())
+    command = Command(decision_version=15)
+    command.become_controller.controller_epoch = 1
+    command.become_controller.proposed_cluster_id = "c" * 22
+    with pytest.raises(StateError, match="first release"):
+        machine.apply(command.SerializeToString(), 2, 1)
+    assert machine.image.end_offset == 0
+
+
 def test_a_snapshot_of_a_newer_version_is_not_taken() -> None:
-    newer = replace(ControllerState.empty(), decision_version=CURRENT + 1)
+    newer = replace(ControllerState.empty(), decision_version=METADATA_VERSION + 1)
     with pytest.raises(StateError, match="upgrade"):
         MetadataStateMachine(MetadataLog()).restore(newer.snapshot())
 
@@ -500,18 +499,5 @@ def test_why_the_quorum_was_not_changed(failure: Exception, error: ErrorCode) ->
         node.raft.fail_next.append(failure)
         command = Command(request_id=b"a" * 16, add_controller=AddControllerCommand(controller_id=4))
         assert (await node.submit(command)).error_code == error
-
-    run(test)
-
-
-def test_controllers_do_not_change_before_all_can_read_who_votes() -> None:
-    async def test(node: OneController) -> None:
-        await activate(node)
-        node.machine.restore(replace(node.machine.state, decision_version=CONTROLLERS_CHANGEABLE - 1).snapshot())
-        command = Command(request_id=b"a" * 16, add_controller=AddControllerCommand(controller_id=4))
-        response = await node.submit(command)
-        assert response.error_code == ErrorCode.UNSUPPORTED_VERSION
-        assert "klamm features upgrade" in response.error_message
-        assert not node.raft.changes
 
     run(test)

@@ -10,7 +10,7 @@ from uuid import uuid4
 import pytest
 from harness.fake_controllers import until
 from harness.one_controller import OneController, register_command
-from klamm.cluster.features import METADATA_LEVEL_MAX
+from klamm.cluster.features import METADATA_VERSION
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
 from klamm.controller.change_audit import log_changes
@@ -74,7 +74,7 @@ def test_every_change_leaves_a_line_that_says_who_made_it(lines: pytest.LogCaptu
         node.machine.on_change = lambda: None
         lines.clear()
         register = register_command()
-        register.register_broker.metadata_version = METADATA_LEVEL_MAX
+        register.register_broker.metadata_version = METADATA_VERSION
         epoch = (await node.submit(register)).register_broker.broker_epoch
         unfence: Any = {"broker_id": 1, "broker_epoch": epoch}
         await node.controller.propose(Command(request_id=uuid4().bytes, unfence_broker=unfence))

@@ -18,7 +18,7 @@ from klamm.proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 from klamm.proto.identifiers import NodeId
 from klamm.transport.node_network import NodeNetwork
 
-OLDER_VERSION = DescribeQuorumResponse(cluster_id="c" * 22)
+NAMES_NOBODY = DescribeQuorumResponse(cluster_id="c" * 22)
 WITHOUT_DATA = DescribeQuorumResponse()
 
 
@@ -40,7 +40,7 @@ def says(*participants: int, quorum_id: str = "q", voters: Sequence[int] = ()) -
         # it was there before
         ([says(1, 2, 3), says(1, 2)], "has taken part in this quorum before, says controller 1.* readmit "),
         ([None, says(2, 3)], "has taken part in this quorum before, says controller 2.* readmit "),
-        ([OLDER_VERSION, None], "has taken part in this quorum before, says controller 1.* readmit "),
+        ([NAMES_NOBODY, None], "has taken part in this quorum before, says controller 1.* readmit "),
         # the one that may remember it is away, or has lost its data, too
         ([says(1, 2), None], "controller 2 does not answer, and may know.* readmit "),
         ([says(1, 2), WITHOUT_DATA], "controller 2 does not answer, and may know.* readmit "),

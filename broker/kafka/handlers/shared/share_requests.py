@@ -37,8 +37,6 @@ class Refusal(NamedTuple):
 
 def refusal_of(request: Any, context: RequestContext) -> Refusal | None:
     """Why the request is refused, whatever its session is."""
-    if not context.broker.share_manager.is_enabled:
-        return Refusal(ErrorCode.UNSUPPORTED_VERSION, "share groups need share.version 1; see `klamm features`")
     if not request.group_id:
         return Refusal(ErrorCode.INVALID_REQUEST, "the group id must not be empty")
     if error := context.shares.group_error(request.group_id):

@@ -6,25 +6,20 @@ import asyncio
 import gc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_controllers import CLUSTER_ID, FakeQuorum, until
 from harness.loop_problems import noted_in
-from klamm.broker.membership import lifecycle
 from klamm.broker.membership.client import ControllerClient
 from klamm.broker.membership.lifecycle import BrokerLifecycle, BrokerState
 from klamm.broker.membership.metadata_follower import MetadataFollower
 from klamm.broker.membership.registration import Registration
-from klamm.cluster.broker import TRANSACTION_VERSION
 from klamm.cluster.clock import Clock
-from klamm.cluster.features import METADATA_LEVEL_MAX
 from klamm.cluster.image import Endpoint, MetadataImage
 from klamm.cluster.process.system_clock import SystemClock
-from klamm.cluster.records import cluster_record
-from klamm.proto.command_pb2 import Command, CommandResponse, RegisterBrokerResult
+from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import BrokerHeartbeat, BrokerHeartbeatResponse
 from klamm.proto.errors import (
     DuplicateBrokerRegistrationError,
@@ -442,53 +437,5 @@ def test_a_stream_that_breaks_while_its_reader_is_called_off_leaves_no_error_beh
             del reading
             gc.collect()
         assert unseen == []
-
-    asyncio.run(main())
-
-
-@pytest.mark.slow
-def test_it_registers_again_until_the_controllers_record_that_it_serves_transactions() -> None:
-    async def main() -> None:
-        async with FakeQuorum() as quorum, a_node(quorum) as node:
-
-            def of_an_older_version(command: Command) -> CommandResponse:
-                command.register_broker.transaction_version = 0
-                return quorum.register(command)
-
-            def amend(command: Command) -> CommandResponse:
-                own = quorum.image().brokers[BrokerId(1)]
-                assert command.register_broker.incarnation_id == own.incarnation_id
-                quorum.commit(replace(own, transaction_version=TRANSACTION_VERSION).to_record())
-                result = RegisterBrokerResult(broker_epoch=own.broker_epoch, cluster_id=CLUSTER_ID)
-                return CommandResponse(register_broker=result)
-
-            quorum.on_command, quorum.on_heartbeat = of_an_older_version, quorum.unfence_caught_up
-            await node.lifecycle.start(REGISTRATION, None)
-            quorum.on_command = amend
-            node.lifecycle.ready_to_unfence()
-            await until(lambda: node.follower.image.transaction_version == TRANSACTION_VERSION)
-            assert len(quorum.commands) == 2
-            assert not node.fatal
-
-    asyncio.run(main())
-
-
-def test_it_registers_again_at_once_when_the_version_of_the_metadata_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Until then the controllers may not record what it serves, and it asks less and less often."""
-
-    async def main() -> None:
-        monkeypatch.setattr(lifecycle, "AMEND_PAUSE_MS", 3_600_000)
-        async with FakeQuorum() as quorum, a_node(quorum) as node:
-
-            def of_an_older_version(command: Command) -> CommandResponse:
-                command.register_broker.transaction_version = 0
-                return quorum.register(command)
-
-            quorum.on_command, quorum.on_heartbeat = of_an_older_version, quorum.unfence_caught_up
-            await node.lifecycle.start(REGISTRATION, None)
-            await until(lambda: BrokerId(1) in node.follower.image.brokers)
-            monkeypatch.setattr(lifecycle, "AMEND_PAUSE_MS", 1)
-            quorum.commit(cluster_record(CLUSTER_ID, metadata_version=METADATA_LEVEL_MAX))
-            await until(lambda: len(quorum.commands) > 1)
 
     asyncio.run(main())

@@ -402,15 +402,6 @@ def test_logins_that_are_never_finished_keep_nobody_waiting_and_are_forgotten(mo
     run_virtual(main)
 
 
-def test_a_client_from_before_logins_in_metadata_is_told_to_upgrade(tmp_path: Path) -> None:
-    async def test(served: Served) -> None:
-        async with client_channel(served.address) as channel:
-            call: Any = channel.stream_stream("/klamm.v1.Broker/Login")()
-            assert "upgrade it" in (await refusal(call.read()))[1]
-
-    run(tmp_path, SASL, test)
-
-
 def test_a_broker_with_too_many_calls_is_asked_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """gRPC has the same status for that as for a message that is too large, after which a producer gives up."""
     monkeypatch.setattr(channels, "CLIENT_CALLS_MAX", 1)

@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from harness.metadata_cluster import cluster_of
 from harness.replicated_state_log import ReplicatedStateLog
 from harness.virtual_loop import VirtualClock, run_virtual
 from klamm.broker.coordination.batches import batch_size_bytes
@@ -28,7 +27,6 @@ from klamm.broker.transactions.requests import (
     TransactionFilter,
     TransactionPartition,
 )
-from klamm.cluster.broker import TRANSACTION_VERSION
 from klamm.cluster.image import MetadataImage
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode, NodeNotReadyError
@@ -552,21 +550,3 @@ def test_unreadable_records_do_not_stop_a_coordinator(caplog: pytest.LogCaptureF
 
     run(scenario)
     assert caplog.text.count("transaction_record_skipped") == 3
-
-
-def test_t29_no_producer_begins_while_a_registered_broker_knows_no_transactions() -> None:
-    async def scenario(broker: Coordinated) -> None:
-        producer = await broker.begin()
-        brokers = cluster_of(1, 2)
-        refused = ErrorCode.COORDINATOR_NOT_AVAILABLE
-        for version, found, error in ((0, refused, refused), (TRANSACTION_VERSION, BrokerId(1), NONE)):
-            brokers.register(3, transaction_version=version)
-            before, broker.image = broker.image, replace(broker.image, brokers=brokers.image.brokers)
-            await broker.coordinator.on_metadata(before, broker.image)
-            assert await broker.coordinator.find(NAME) == found
-            result = await broker.coordinator.init_producer_id(InitProducerIdRequest("new", 60_000))
-            assert result.error is error
-            if version == 0:  # what has begun can end
-                assert (await broker.coordinator.end(end(producer))).error is NONE
-
-    run(scenario)

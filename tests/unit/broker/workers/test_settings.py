@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 import time
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from harness.klamm_command import run_klamm
 from harness.metadata_cluster import cluster_of
 from klamm.broker.config import BrokerConfig
-from klamm.broker.workers.errors import WorkerError
-from klamm.broker.workers.processes import Workers
 from klamm.broker.workers.readiness import why_workers_are_missing
-from klamm.cluster.broker import KNOWS_WORKERS
-from klamm.cluster.features import WORKERS_LEVEL
-from klamm.controller.decisions.decision_version import WORKERS_KNOWN
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import ClusterStateError
 from klamm.deploy.node.config import CombinedConfig
@@ -95,21 +89,6 @@ def test_the_certificate_of_a_node_must_name_its_workers(tmp_path: Path) -> None
         BrokerConfig.from_properties(secured)
     worker = BrokerConfig.from_properties(secured | {"num.workers": "2"}).of_worker(BrokerId(1002))
     assert (worker.network.cluster, worker.ports["NODES"]) == ("orders", 9393)
-
-
-@pytest.mark.parametrize(
-    ("level", "of_other", "message"),
-    [(WORKERS_LEVEL - 1, KNOWS_WORKERS, "klamm features upgrade"), (WORKERS_LEVEL, 1, "or unregister broker 3")],
-)
-def test_no_worker_registers_with_nodes_that_would_take_it_for_a_machine(
-    level: int, of_other: int, message: str
-) -> None:
-    cluster = cluster_of(2, version=WORKERS_KNOWN)
-    cluster.register(3, metadata_version=of_other)
-    image = replace(cluster.image, metadata_version=level)
-    with pytest.raises(WorkerError, match=message) as raised:
-        Workers([BrokerId(1002)], {}, lambda: None).let_register(image)
-    assert raised.value.needs_a_human
 
 
 def test_a_broker_is_not_ready_without_a_worker_that_has_replicas() -> None:

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, NewTopic
-from klamm.client.admin.security import ClientQuota, StoredCredential
+from klamm.client.admin.security import StoredCredential
 from klamm.client.operations.archive.archive import CREDENTIALS, Archive, ArchivedTopic, Manifest
 from klamm.client.operations.archive.backup import Copied, _copy
-from klamm.client.operations.archive.restored import Restored
-from klamm.client.operations.archive.rights import restore_quotas
 from klamm.proto.errors import KafkaConfigurationError
 
 ANN = StoredCredential("ann", "SCRAM-SHA-256", 4096, b"salt", b"stored" * 5, b"server" * 5)
@@ -80,28 +77,12 @@ def test_a_damaged_file_is_not_shown(tmp_path: Path, content: str) -> None:
     assert "ann" not in str(refused.value)
 
 
-def test_a_backup_from_before_there_were_quotas_is_read(tmp_path: Path) -> None:
+def test_a_backup_of_another_format_is_refused(tmp_path: Path) -> None:
     (tmp_path / "cluster.json").write_text(
         '{"version": 1, "cluster_id": "id", "time": "then", "topics": [], "groups": {}, "users": ["ann"]}'
     )
-    manifest = Archive(tmp_path).read()
-    assert manifest is not None
-    assert (manifest.users, manifest.quotas) == (["ann"], [])
-
-
-def test_a_quota_that_never_applied_does_not_hold_up_a_restore() -> None:
-    given: list[ClientQuota] = []
-
-    class Admin:
-        async def alter_client_quotas(self, quotas: Iterable[ClientQuota]) -> None:
-            given.extend(quotas)
-
-    entities: list[dict[str, str | None]] = [{"ip": "localhost"}, {"ip": "10.0.0.1"}, {"ip": None}, {"user": "ann"}]
-    quotas = [{"entity": entity, "limits": {}} for entity in entities]
-    restored = Restored()
-    asyncio.run(restore_quotas(cast(Any, Admin()), Manifest("id", "now", quotas=quotas), restored, replaces=True))
-    assert [each.entity for each in given] == entities[1:]
-    assert restored.quotas == 3
+    with pytest.raises(KafkaConfigurationError, match="another version"):
+        Archive(tmp_path).read()
 
 
 ORDERS = ArchivedTopic("orders", "id", 1, 1, {}, "orders")

@@ -78,7 +78,7 @@ def test_what_a_node_says_itself_counts_instead_of_its_last_heartbeat() -> None:
     )
     brokers = [
         DescribeClusterResponse(broker_id=1, own_problems=pb.ProblemReport()),
-        DescribeClusterResponse(broker_id=2),  # of an older version
+        DescribeClusterResponse(broker_id=2),  # the user may not see its problems
         DescribeClusterResponse(broker_id=3, own_problems=pb.ProblemReport(problems=[sent("new", broker_id=3)])),
     ]
     found = problem_list(active, brokers, [active, standby])

@@ -12,7 +12,7 @@ import pytest
 from klamm.cluster.process.file_system import RealFileSystem, user_of
 
 DISK = RealFileSystem()
-KINDS = ("lockf", "flock")  # Java takes the first kind, older versions of Klamm the second
+KINDS = ("lockf", "flock")  # Java takes the first kind, many other programs the second
 
 HOLDER = """
 import fcntl, sys

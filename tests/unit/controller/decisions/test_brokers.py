@@ -6,11 +6,10 @@ from typing import Any
 
 import pytest
 from harness.compared_logs import compare_logs
-from harness.metadata_cluster import CLUSTER_ID, MetadataCluster, check_round_trips, cluster_of
-from klamm.controller.decisions.decision_version import TRANSACTIONS_ANNOUNCED
+from harness.metadata_cluster import CLUSTER_ID, MetadataCluster, cluster_of
+from klamm.cluster.features import METADATA_VERSION
 from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
-from klamm.proto.command_pb2 import Command
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId
 
@@ -54,28 +53,10 @@ def test_the_same_incarnation_keeps_its_epoch_and_may_amend_its_endpoints() -> N
     assert broker.active
 
 
-def test_transactions_are_available_when_every_registered_broker_has_announced_them() -> None:
+def test_a_broker_that_does_not_support_the_finalized_level_is_refused() -> None:
     cluster = cluster_of(1)
-    assert cluster.image.transaction_version == 2
-    cluster.register(2, incarnation=5, transaction_version=0)
-    assert cluster.image.transaction_version == 0
-    epoch = cluster.epoch(2)
-    cluster.register(2, incarnation=5)  # the same process says it later
-    assert (cluster.image.transaction_version, cluster.epoch(2)) == (2, epoch)
-    check_round_trips(cluster.state)
-
-
-def test_controllers_that_decide_for_an_older_version_leave_out_what_that_does_not_know() -> None:
-    cluster = cluster_of()
-    cluster.register(1, incarnation=5)
-    command = cluster.last_command
-    older = cluster_of()
-    command.decision_version = TRANSACTIONS_ANNOUNCED - 1
-    command.request_id = b"o" * 16
-    older.send(command)
-    assert older.image.transaction_version == 0
-    older.register(1, incarnation=5)  # all controllers are new now
-    assert older.image == cluster.image.replay((), older.image.end_offset)
+    assert cluster.register(2, metadata_version=METADATA_VERSION - 1).error_code == ErrorCode.UNSUPPORTED_VERSION
+    assert not cluster.register(2, metadata_version=METADATA_VERSION + 1).error_code
 
 
 def test_a_live_holder_of_the_id_is_not_replaced() -> None:
@@ -127,6 +108,7 @@ def test_a_copied_log_folder_is_refused() -> None:
     command = pb.RegisterBrokerCommand.FromString(cluster.last_command.register_broker.SerializeToString())
     command = pb.RegisterBrokerCommand(
         broker_id=2,
+        metadata_version=METADATA_VERSION,
         incarnation_id=b"i" * 16,
         log_dir_id=cluster.image.brokers[BrokerId(1)].log_dir_id,
         endpoints=[metadata_pb2.Endpoint(name="GRPC", host="h", port=1)],
@@ -454,15 +436,6 @@ def test_the_last_copy_is_not_given_up_with_a_broker_that_may_come_back() -> Non
     assert "last copy of a-0 and 1 more. Start it again" in refused.error_message
     cluster.unfence(1)
     assert (state_of(cluster, "a"), state_of(cluster, "b")) == ((1, [1], []), (1, [1], []))
-
-
-def test_what_an_older_version_forgot_stays_forgotten() -> None:
-    cluster = cluster_of(1)
-    cluster.create_topic("a", assignments=[[1]])
-    cluster.fence(1)
-    command = pb.UnregisterBrokerCommand(broker_id=1)
-    assert not cluster.send(Command(controller_epoch=1, unregister_broker=command)).response.error_code
-    assert state_of(cluster) == (None, [], [])
 
 
 def test_who_accepts_the_loss_can_replace_a_broker_that_is_gone_with_the_last_copies() -> None:

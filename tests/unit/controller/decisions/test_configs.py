@@ -7,8 +7,6 @@ from typing import Any
 import pytest
 from harness.compared_logs import compare_logs
 from harness.metadata_cluster import cluster_of
-from klamm.controller.decisions.configs import decide_incremental_alter_configs
-from klamm.controller.decisions.decision_version import LOGS_COMPARED, THROTTLES_KNOWN
 from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
 from klamm.proto.errors import ErrorCode
@@ -226,42 +224,18 @@ def test_unclean_election_enabled_brings_partitions_back() -> None:
 
 
 @pytest.mark.parametrize(
-    ("key", "value", "old_words"),
+    ("key", "value"),
     [
-        ("segment.jitter.ms", "60000", "must be 0; Klamm knows no other"),
-        ("preallocate", "true", "must be false; Klamm knows no other"),
-        ("compression.zstd.level", "6", "must be 3; Klamm knows no other"),
-        ("local.retention.ms", "1000", "must be -2; Klamm knows no other"),
-        ("remote.copy.lag.ms", "5", "Unknown topic configuration"),
-        ("errors.deadletterqueue.group.enable", "true", "Unknown topic configuration"),
+        ("segment.jitter.ms", "60000"),
+        ("preallocate", "true"),
+        ("compression.zstd.level", "6"),
+        ("local.retention.ms", "1000"),
+        ("remote.copy.lag.ms", "5"),
+        ("errors.deadletterqueue.group.enable", "true"),
     ],
 )
-def test_settings_that_only_tune_are_stored_once_all_controllers_know_that(
-    key: str, value: str, old_words: str
-) -> None:
+def test_settings_that_only_tune_are_stored(key: str, value: str) -> None:
     cluster = cluster_of(1)
     cluster.create_topic("a", 1, 1)
     assert cluster.configure("a", **{key: value}).error_code == 0
     assert cluster.image.topic_overrides("a") == {key: value}
-    cluster.decision_version = LOGS_COMPARED
-    assert old_words in cluster.configure("a", **{key: value}).error_message
-
-
-def test_commands_of_older_controllers_know_no_throttles() -> None:
-    """All controllers must decide alike, also while they are upgraded one after another."""
-    for name, resource_type, key in (
-        ("a", TOPIC, "leader.replication.throttled.replicas"),
-        ("1", BROKER, "leader.replication.throttled.rate"),
-    ):
-        cluster = cluster_of(1)
-        cluster.create_topic("a", 1, 1)
-        configs = [pb.AlterableConfig(name=key, value="5" if resource_type == BROKER else "0:1")]
-        resource = pb.AlterConfigsResource(resource_type=resource_type, resource_name=name, configs=configs)
-        command = pb.IncrementalAlterConfigsCommand(resources=[resource])
-        outcomes = [
-            decide_incremental_alter_configs(cluster.image, command, version).response.incremental_alter_configs
-            for version in (THROTTLES_KNOWN - 1, THROTTLES_KNOWN)
-        ]
-        old, new = (ErrorCode.of(outcome.resources[0].error_code) for outcome in outcomes)
-        assert (old, new) == (ErrorCode.INVALID_CONFIG, ErrorCode.NONE)
-        assert key not in outcomes[0].resources[0].error_message.split(":", 1)[1]

@@ -8,7 +8,6 @@ import pytest
 from harness.metadata_cluster import cluster_of
 from klamm.cluster.image import LeaderRecoveryState, PartitionImage
 from klamm.cluster.topic_config import TopicConfig
-from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.election import Election, LiveBrokers, PartitionChange
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
@@ -73,7 +72,7 @@ def test_elections(
     isr_after: tuple[int, ...],
     elr_after: tuple[int, ...],
 ) -> None:
-    change = PartitionChange(before, alive, TopicConfig.resolve(), CURRENT, election=election, isr=ids(*isr))
+    change = PartitionChange(before, alive, TopicConfig.resolve(), election=election, isr=ids(*isr))
     after = change.build() or before
     assert (after.leader, after.isr, after.eligible_leader_replicas) == (leader, isr_after, elr_after)
     after.check()
@@ -85,26 +84,26 @@ def test_elections(
 
 def test_rule_1_no_leader_is_a_new_epoch_too() -> None:
     before = partition(1, (1,))
-    after = PartitionChange(before, live(()), TopicConfig.resolve(), CURRENT, isr=()).build()
+    after = PartitionChange(before, live(()), TopicConfig.resolve(), isr=()).build()
     assert after is not None
     assert (after.leader, after.leader_epoch, after.last_known_leader) == (None, 6, 1)
 
 
 def test_a_change_of_nothing_is_none() -> None:
     before = partition(1, (1, 2))
-    assert PartitionChange(before, live((1, 2, 3)), TopicConfig.resolve(), CURRENT).build() is None
+    assert PartitionChange(before, live((1, 2, 3)), TopicConfig.resolve()).build() is None
 
 
 def test_with_a_min_isr_of_one_the_one_elected_leaves_nobody_eligible() -> None:
     config = TopicConfig.resolve({"min.insync.replicas": "1"})
-    after = PartitionChange(partition(None, (), (2, 3)), live((2, 3)), config, CURRENT).build()
+    after = PartitionChange(partition(None, (), (2, 3)), live((2, 3)), config).build()
     assert after is not None
     assert (after.leader, after.isr, after.eligible_leader_replicas) == (2, (2,), ())
 
 
 def test_recovering_stays_until_the_leader_says_otherwise() -> None:
     before = partition(1, (1,), leader_recovery_state=LeaderRecoveryState.RECOVERING)
-    after = PartitionChange(before, live((2, 3)), TopicConfig.resolve(), CURRENT, isr=()).build()
+    after = PartitionChange(before, live((2, 3)), TopicConfig.resolve(), isr=()).build()
     assert after is not None
     assert after.recovering
 

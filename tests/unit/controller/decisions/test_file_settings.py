@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from klamm.cluster.delta import MetadataDelta
-from klamm.controller.decisions.decision_version import LOGS_COMPARED
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
 
@@ -88,9 +87,3 @@ def test_one_file_can_forbid_deleting_topics() -> None:
 @pytest.mark.parametrize("settings", [{"unclean.leader.election.enable": "true"}, {MIN_ISR: "0"}, {"other": "1"}])
 def test_a_broker_publishes_only_what_its_file_may_have(settings: dict[str, str]) -> None:
     assert publish(cluster_of(1), 1, settings) is ErrorCode.INVALID_CONFIG
-
-
-def test_nothing_is_stored_that_older_nodes_would_not_act_on() -> None:
-    cluster = cluster_of(1)
-    cluster.decision_version = LOGS_COMPARED
-    assert publish(cluster, 1, {MIN_ISR: "2"}) is ErrorCode.UNSUPPORTED_VERSION

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from klamm.cluster.image import MetadataImage
-from klamm.controller.decisions.brokers import decide_set_broker_maintenance
-from klamm.controller.decisions.decision_version import FEATURES_FINALIZED
 from klamm.controller.leader_balance import imbalanced
 from klamm.proto.command_pb2 import SetBrokerMaintenanceCommand
 from klamm.proto.errors import ErrorCode
@@ -63,7 +61,3 @@ def test_it_survives_a_restart_of_the_broker_and_a_snapshot() -> None:
 def test_who_cannot_be_in_maintenance() -> None:
     cluster = cluster_of(1)
     assert switch(cluster, 9, on=True) == ErrorCode.BROKER_ID_NOT_REGISTERED
-    command = SetBrokerMaintenanceCommand(broker_id=1, in_maintenance=True)
-    older = decide_set_broker_maintenance(cluster.image, command, FEATURES_FINALIZED - 1)
-    assert older.response.error_code == ErrorCode.UNSUPPORTED_VERSION
-    assert "klamm features upgrade" in older.response.error_message

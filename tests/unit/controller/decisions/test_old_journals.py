@@ -1,4 +1,4 @@
-"""Controllers of this version decide the commands of older journals as the older version did."""
+"""Controllers decide the commands of recorded journals exactly as they did when these were recorded."""
 
 from __future__ import annotations
 

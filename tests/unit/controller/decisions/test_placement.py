@@ -7,7 +7,6 @@ from collections import Counter
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from klamm.controller.decisions.decision_version import CURRENT
 from klamm.controller.decisions.placement import ReplicaPlacer
 from klamm.controller.decisions.seeded_random import SeededRandom
 
@@ -29,11 +28,11 @@ def test_leaders_and_replicas_are_spread_evenly(
 ) -> None:
     replication_factor = min(replication_factor, brokers)
     image = cluster_of(*range(1, brokers + 1)).image
-    placed = ReplicaPlacer(image, seed, CURRENT).place(partitions, replication_factor)
+    placed = ReplicaPlacer(image, seed).place(partitions, replication_factor)
     assert all(len(set(replicas)) == replication_factor for replicas in placed)
     assert spread(Counter(replicas[0] for replicas in placed), brokers) <= 1
     assert spread(Counter(replica for replicas in placed for replica in replicas), brokers) <= 2
-    assert placed == ReplicaPlacer(image, seed, CURRENT).place(partitions, replication_factor)
+    assert placed == ReplicaPlacer(image, seed).place(partitions, replication_factor)
 
 
 @settings(max_examples=40, deadline=None)
@@ -49,7 +48,7 @@ def test_each_partition_is_in_as_many_racks_as_there_are(
     replication_factor = min(replication_factor, len(racks))
     by_broker = dict(enumerate(racks, 1))
     image = cluster_of(*by_broker, racks=by_broker).image
-    for replicas in ReplicaPlacer(image, seed, CURRENT).place(partitions, replication_factor):
+    for replicas in ReplicaPlacer(image, seed).place(partitions, replication_factor):
         assert len({by_broker[replica] for replica in replicas}) == min(replication_factor, len(set(racks)))
 
 
@@ -57,7 +56,7 @@ def test_fenced_and_leaving_brokers_get_what_others_cannot_take_and_lead_nothing
     cluster = cluster_of(1, 2, 3, 4)
     cluster.fence(2)
     cluster.shut_down(3)
-    placer = ReplicaPlacer(cluster.image, 1, CURRENT)
+    placer = ReplicaPlacer(cluster.image, 1)
     assert {replica for replicas in placer.place(8, 2) for replica in replicas} == {1, 4}
     placed = placer.place(8, 3)
     assert all(set(replicas[:2]) == {1, 4} for replicas in placed)
@@ -67,8 +66,8 @@ def test_fenced_and_leaving_brokers_get_what_others_cannot_take_and_lead_nothing
 def test_a_rack_that_is_away_takes_no_replica_that_a_live_broker_could_have() -> None:
     cluster = cluster_of(1, 2, 3, racks={1: "a", 2: "a", 3: "b"})
     cluster.fence(3)
-    assert all({*replicas} == {1, 2} for replicas in ReplicaPlacer(cluster.image, 1, CURRENT).place(4, 2))
-    assert all(replicas[2] == 3 for replicas in ReplicaPlacer(cluster.image, 1, CURRENT).place(4, 3))
+    assert all({*replicas} == {1, 2} for replicas in ReplicaPlacer(cluster.image, 1).place(4, 2))
+    assert all(replicas[2] == 3 for replicas in ReplicaPlacer(cluster.image, 1).place(4, 3))
 
 
 def test_topics_of_one_partition_spread_over_all_brokers() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from harness.compared_logs import compare_logs
 from harness.metadata_cluster import MetadataCluster, cluster_of
-from klamm.controller.decisions.decision_version import LOGS_COMPARED
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
 
@@ -55,14 +54,6 @@ def test_rule_39_replicas_are_removed_only_on_the_current_word_of_a_target() -> 
     assert cluster.partition("a").removing_replicas == (1,)
     cluster.report_intact("a", 0, 3)
     assert cluster.partition("a").replicas == (2, 3)
-
-
-def test_under_an_older_version_the_last_target_in_sync_ends_the_reassignment() -> None:
-    cluster = four()
-    cluster.decision_version = LOGS_COMPARED - 1
-    cluster.reassign("a", 0, [3])
-    assert cluster.alter_isr("a", 0, [1, 2, 3]).error_code == ErrorCode.NEW_LEADER_ELECTED
-    assert cluster.partition("a").replicas == (3,)
 
 
 def test_more_and_fewer_replicas() -> None:
@@ -167,19 +158,6 @@ def test_a_source_that_dies_during_the_move_ends_it_where_unclean_elections_are_
     cluster.report_intact("m", 0, 3)
     partition = cluster.partition("m")
     assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3,), False)
-
-
-def test_an_election_of_before_there_were_versions_leaves_the_reassignment_as_it_did_then() -> None:
-    cluster = cluster_of(1, 3)
-    cluster.create_topic("m", assignments=[[1]], unclean_leader_election_enable="true")
-    cluster.reassign("m", 0, [3])
-    before = cluster.state
-    cluster.fence(1)
-    cluster.state = before
-    cluster.last_command.decision_version = 0
-    cluster.send(cluster.last_command)
-    partition = cluster.partition("m")
-    assert (partition.leader, partition.replicas, partition.reassigning) == (3, (3, 1), True)
 
 
 def test_an_eligible_leader_that_comes_back_ends_the_reassignment_to_it() -> None:

@@ -8,7 +8,6 @@ from uuid import UUID
 import pytest
 from klamm.cluster.image import MetadataImage
 from klamm.controller.decisions.alter_partition import decide_alter_partition
-from klamm.controller.decisions.decision_version import CURRENT, KAFKA_4_4
 from klamm.controller.decisions.replica_failed import decide_replica_failed
 from klamm.proto.command_pb2 import (
     AlterPartitionCommand,
@@ -60,7 +59,6 @@ def give_up(
     broker_epoch: int | None = None,
     disk_full: bool = False,
     full: Sequence[int] = (),
-    version: int = CURRENT,
     **loss: bool,
 ) -> tuple[ErrorCode, list[PartitionRecord]]:
     failed = FailedReplica(topic_id=TOPIC_ID, partition=0, leader_epoch=epoch, disk_full=disk_full, **loss)
@@ -70,7 +68,7 @@ def give_up(
         partitions=[failed, failed],
         full_brokers=full,
     )
-    result = decide_replica_failed(before, command, version)
+    result = decide_replica_failed(before, command)
     if result.error_code is not ErrorCode.NONE:
         return result.error_code, [record.partition for record in result.records]
     first, second = result.response.replica_failed.partitions
@@ -107,7 +105,7 @@ def test_rule_8_a_failed_follower_leaves_the_isr_and_the_leader_forgets_how_far_
             )
         ],
     )
-    outcome = decide_alter_partition(after, brought_back, CURRENT).response.alter_partition.partitions[0]
+    outcome = decide_alter_partition(after, brought_back).response.alter_partition.partitions[0]
     assert outcome.error_code == ErrorCode.FENCED_LEADER_EPOCH
 
 
@@ -161,11 +159,6 @@ def test_a_replica_that_failed_is_followed_by_one_on_a_full_disk_only_if_there_i
     assert record.leader == 1, "the failure of a follower does not replace the leader"
 
 
-def test_controllers_of_the_last_version_decide_as_before() -> None:
-    _, [record] = give_up(image([1, 2, 3]), 1, disk_full=True, full=(1, 2, 3), version=1)
-    assert (record.leader, list(record.isr)) == (2, [2, 3])
-
-
 def test_rule_46_a_lost_log_is_forgotten_and_the_last_copy_only_on_the_operators_word() -> None:
     error, [record] = give_up(image([1], elr=[2]), 2, log_lost=True)
     assert (error, record.leader, list(record.empty_replicas)) == (ErrorCode.NONE, 1, [2])
@@ -173,7 +166,6 @@ def test_rule_46_a_lost_log_is_forgotten_and_the_last_copy_only_on_the_operators
 
     last = image([], leader=-1, elr=[2], fenced=2)
     assert give_up(last, 2, log_lost=True) == (ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, [])
-    assert not give_up(last, 2, log_lost=True, even_if_last_copy=True, version=KAFKA_4_4 - 1)[1]
     _, [record] = give_up(last, 2, log_lost=True, even_if_last_copy=True)
     assert (record.leader, list(record.eligible_leader_replicas), list(record.empty_replicas)) == (-1, [], [2])
 
@@ -182,4 +174,3 @@ def test_rule_46_the_last_replica_in_sync_on_a_failed_disk_leaves_no_leader_and_
     error, [record] = give_up(image([1]), 1, offline=True)
     assert (error, record.leader, list(record.elections.last_known_elr)) == (ErrorCode.NONE, -1, [1])
     assert not record.eligible_leader_replicas and not record.elections.deposed, "or it would not be waited for"
-    assert not give_up(image([1]), 1, offline=True, version=KAFKA_4_4 - 1)[1]

@@ -5,11 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from harness.metadata_cluster import MetadataCluster, check_round_trips, cluster_of
+from harness.metadata_cluster import MetadataCluster, check_round_trips
 from klamm.cluster.security.acls import AccessControlFilter, PatternType
 from klamm.cluster.security.quotas import CLIENT_ID, IP, USER, entity_parts
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
-from klamm.controller.decisions.decision_version import SECURITY_KEPT
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
 from klamm.proto.security_pb2 import AccessControlEntry, ClientQuota
@@ -199,15 +198,3 @@ def test_a_quota_that_makes_no_sense_is_refused(
 ) -> None:
     assert alter_quota(cluster, entity, **limits) == ErrorCode.INVALID_REQUEST
     assert not cluster.image.quotas
-
-
-def test_nothing_is_kept_that_an_older_node_would_not_understand() -> None:
-    cluster = cluster_of(1, version=SECURITY_KEPT)
-    cluster.register(3, metadata_version=0)
-    entries = pb.CreateAclsCommand(entries=[acl()])
-    assert cluster.run(create_acls=entries).response.error_code == ErrorCode.UNSUPPORTED_VERSION
-    cluster.register(3)
-    assert create(cluster, acl()) == [0]
-    assert cluster.register(4, metadata_version=0).error_code == ErrorCode.UNSUPPORTED_VERSION
-    older = pb.Command(controller_epoch=1, decision_version=3, create_acls=entries)
-    assert cluster.send(older).response.error_code == ErrorCode.UNSUPPORTED_VERSION

@@ -12,7 +12,7 @@ import pytest
 from harness.metadata_cluster import CLUSTER_ID, MetadataCluster, check_round_trips, cluster_of
 from hypothesis import given
 from hypothesis import strategies as st
-from klamm.controller.decisions import decision_version
+from klamm.cluster.features import METADATA_VERSION
 from klamm.controller.decisions import state as module
 from klamm.controller.decisions.limits import COMMAND_BYTES_MAX
 from klamm.controller.decisions.result import ControllerResult
@@ -38,7 +38,7 @@ def busy_cluster() -> MetadataCluster:
 
 def test_a_command_of_a_newer_version_is_not_decided_by_the_rules_of_this_one() -> None:
     machine = MetadataStateMachine(MetadataLog())
-    command = Command(controller_epoch=1, decision_version=decision_version.CURRENT + 1)
+    command = Command(controller_epoch=1, decision_version=METADATA_VERSION + 1)
     command.become_controller.SetInParent()
     with pytest.raises(StateError, match="upgrade"):
         machine.apply(command.SerializeToString(), 1, 1)

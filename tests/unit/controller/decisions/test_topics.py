@@ -8,7 +8,6 @@ from uuid import UUID
 import pytest
 from harness.metadata_cluster import check_round_trips, cluster_of
 from klamm.controller.decisions.configs import NEAREST_KEYS_MAX
-from klamm.controller.decisions.decision_version import KAFKA_4_4, LEADER_EPOCHS_CONTINUED
 from klamm.controller.decisions.placement import ReplicaPlacer
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
@@ -199,10 +198,6 @@ def test_the_nearest_key_is_sought_for_the_first_unknown_ones_only() -> None:
     words = [topic.error_message for topic in response.create_topics.topics]
     assert all(f"'retention.ms{n}'" in message for n, message in enumerate(words))
     assert ["did you mean" in message for message in words] == [n < NEAREST_KEYS_MAX for n in range(len(words))]
-    cluster.last_command.request_id = b"as old controllers do"
-    cluster.last_command.decision_version = 0
-    response = cluster.send(cluster.last_command).response
-    assert all("did you mean" in topic.error_message for topic in response.create_topics.topics)
 
 
 def test_more_topics_than_one_command_may_name() -> None:
@@ -251,19 +246,6 @@ def test_rule_1_a_topic_that_is_created_again_begins_above_the_epochs_of_the_del
     cluster.delete_topic("b")  # its epochs are lower, and change nothing
     assert [record.WhichOneof("record") for record in cluster.last_records] == ["remove_topic"]
     check_round_trips(cluster.state)
-
-
-def test_a_deletion_of_before_leader_epochs_continued_lets_new_topics_begin_at_0() -> None:
-    cluster = cluster_of(1)
-    cluster.create_topic("a", 1, 1)
-    before = cluster.state
-    cluster.delete_topic("a")
-    assert len(cluster.last_records) == 2
-    cluster.state = before
-    cluster.last_command.decision_version = LEADER_EPOCHS_CONTINUED - 1
-    assert len(cluster.send(cluster.last_command).records) == 1
-    cluster.create_topic("a", 1, 1)
-    assert cluster.partition("a").leader_epoch == 0
 
 
 @pytest.mark.parametrize(
@@ -341,21 +323,17 @@ def test_far_too_many_new_partitions_end_the_command_as_soon_as_that_is_known(pl
 
 
 @pytest.mark.parametrize(
-    ("before", "target", "version", "count"),
+    ("before", "target", "count"),
     [
-        ([1], [1, 2, 3], KAFKA_4_4, 3),
-        ([1, 2], [3, 4], KAFKA_4_4, 2),
-        ([1, 2, 3], [4], KAFKA_4_4, 3),
-        ([1], [1, 2, 3], KAFKA_4_4 - 1, 1),  # as older controllers decide
+        ([1], [1, 2, 3], 3),
+        ([1, 2], [3, 4], 2),
+        ([1, 2, 3], [4], 3),
     ],
 )
-def test_partitions_that_are_added_during_a_reassignment(
-    before: list[int], target: list[int], version: int, count: int
-) -> None:
+def test_partitions_that_are_added_during_a_reassignment(before: list[int], target: list[int], count: int) -> None:
     cluster = cluster_of(1, 2, 3, 4)
     cluster.create_topic("a", assignments=[before])
     cluster.reassign("a", 0, target)
-    cluster.decision_version = version
     assert cluster.add_partitions("a", 2).error_code == 0
     assert cluster.add_partitions("a", 3, {2: [1, 2, 3][:count]}).error_code == 0
     assert [len(partition.replicas) for partition in cluster.image.topics["a"].partitions[1:]] == [count] * 2

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 
 import pytest
 from harness.metadata_cluster import MetadataCluster, check_round_trips, cluster_of
-from klamm.controller.decisions.decision_version import WORKERS_KNOWN
 from klamm.proto import command_pb2 as pb
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, worker_ids
@@ -98,30 +97,6 @@ def test_no_registration_changes_whose_worker_a_broker_is() -> None:
         assert not cluster.unregister(broker_id).error_code
     assert "t-0 has replicas on broker 2 and on its worker" in cluster.register(1002, worker_of=2).error_message
     assert "broker 1 has workers" in cluster.register(1, worker_of=2).error_message
-
-
-def test_rule_30_workers_and_brokers_that_do_not_know_them_are_never_in_one_cluster() -> None:
-    """Such a leader would acknowledge a record on two workers, while the controllers keep a third replica eligible."""
-    cluster = cluster_of(1, version=WORKERS_KNOWN)
-    cluster.register(2, metadata_version=1)
-    refused = cluster.register(1001, worker_of=1)
-    assert (refused.error_code, "broker 2 has an older" in refused.error_message) == (
-        ErrorCode.UNSUPPORTED_VERSION,
-        True,
-    )
-    cluster.register(2)
-    assert not cluster.register(1001, worker_of=1).error_code
-    assert cluster.register(2, metadata_version=1).error_code == ErrorCode.UNSUPPORTED_VERSION
-
-
-def test_older_decisions_know_no_workers() -> None:
-    """An older controller does not read the field, and all must decide in the same way."""
-    cluster = with_workers({1: 2})
-    cluster.register(2001, worker_of=1)
-    command, older = cluster.last_command, cluster_of(1)
-    command.decision_version, command.request_id = WORKERS_KNOWN - 1, b"older"
-    assert not older.send(command).response.error_code
-    assert older.image.workers == {}
 
 
 def test_maintenance_is_for_a_broker_with_all_its_workers() -> None:

@@ -8,7 +8,6 @@ from itertools import permutations
 import pytest
 from harness.compared_logs import ComparedLogs, log_of
 from harness.metadata_cluster import check_round_trips, cluster_of
-from klamm.controller.decisions.decision_version import LOGS_COMPARED
 from klamm.controller.elections.leaderless import GRACE_MS, TIMEOUT_MS
 from klamm.controller.elections.unclean_recovery import DEPOSE_AGAIN_MS, QUIET_MS
 from klamm.controller.leader_balance import imbalanced
@@ -257,22 +256,6 @@ def test_a_replica_with_a_damaged_range_is_in_sync_and_leaves_the_lead_to_anothe
     scene.answer({1: log_of(9)}, damaged=[1])
     scene.start({3: log_of(9)})
     assert scene.state == (2, [1, 2, 3])
-
-
-def test_a_broker_of_the_version_before_is_elected_as_before() -> None:
-    scene = Scene(min_insync_replicas="1").stop(1, 2, 3)
-    scene.cluster.register(3, metadata_version=2)
-    scene.cluster.unfence(3)
-    assert scene.state == (3, [3])
-
-
-def test_with_older_metadata_nothing_is_compared_and_no_leader_can_be_named() -> None:
-    scene = Scene(min_insync_replicas="1")
-    scene.cluster.decision_version = LOGS_COMPARED - 1
-    scene.stop(1, 2, 3).cluster.register(3)
-    scene.cluster.unfence(3)
-    assert scene.state == (3, [3])
-    assert scene.elect_uncleanly("a", leader=3) is ErrorCode.UNSUPPORTED_VERSION
 
 
 # --- logs that diverge -------------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 from harness.memory_disk import DiskDiedError, MemoryDisk
 from klamm.controller import format as format_command
+from klamm.controller.raft.checked_properties import decode_properties, encode_properties
 from klamm.controller.raft.contract import DataFolderError
 from klamm.controller.raft.quorum_folder import (
     MARKER,
@@ -20,6 +21,8 @@ from klamm.controller.raft.quorum_folder import (
     new_directory_id,
     readmit,
 )
+from klamm.controller.raft.voters import Voter
+from klamm.controller.recovery.folders import ControllerFolder, survey_controller
 from klamm.proto.identifiers import NodeId
 from simulator.worlds.quorum import FOLDER, QuorumWorld
 
@@ -157,6 +160,18 @@ def test_a_controller_that_has_its_files_is_readmitted_only_when_they_are_set_as
     folder.close()
     again = open_folder(disk)
     assert again is not None and not again.is_learner and again.properties.learner_id == 0
+
+
+def test_a_folder_from_before_the_first_release_is_refused_and_left_as_it_is() -> None:
+    disk = member()
+    lines = decode_properties(disk.read(FOLDER / MARKER) or b"", FOLDER / MARKER, "")
+    disk.replace(FOLDER / MARKER, encode_properties(lines | {"version": "1"}))
+    before = {name: disk.read(FOLDER / name) for name in disk.names(FOLDER)}
+    with pytest.raises(DataFolderError, match="before Klamm's first release"):
+        open_folder(disk)
+    with pytest.raises(DataFolderError, match="before Klamm's first release"):
+        survey_controller(ControllerFolder(voter=Voter(NodeId(0)), path=FOLDER, disk=disk))
+    assert {name: disk.read(FOLDER / name) for name in disk.names(FOLDER)} == before
 
 
 def test_a_folder_in_use_is_refused(tmp_path: Path) -> None:

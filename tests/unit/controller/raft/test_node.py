@@ -15,7 +15,7 @@ import grpc
 import pytest
 from grpc import aio
 from harness.loop_problems import noted_in
-from klamm.controller.decisions.decision_version import CURRENT
+from klamm.cluster.features import METADATA_VERSION
 from klamm.controller.decisions.state import ControllerState
 from klamm.controller.metadata_log import MetadataLog
 from klamm.controller.raft.contract import COMMAND_BYTES_MAX, NO_OP
@@ -244,12 +244,14 @@ def test_a_state_machine_can_ask_for_a_snapshot(tmp_path: Path) -> None:
 
 
 def test_a_snapshot_of_a_newer_version_is_an_error_that_names_the_folder(tmp_path: Path) -> None:
-    newer = replace(ControllerState.empty(), decision_version=CURRENT + 1)
+    newer = replace(ControllerState.empty(), decision_version=METADATA_VERSION + 1)
 
     async def test(quorum: Quorum) -> None:
         path = tmp_path / "0" / SnapshotStore.FILE_NAME
         path.write_bytes(Snapshot((NO_OP, 1, 0), (NO_OP, 2, 0), newer.snapshot()).encode())
-        with pytest.raises(DataFolderError, match=rf"{path.parent}: .*newer version of Klamm.*version {CURRENT + 1}"):
+        with pytest.raises(
+            DataFolderError, match=rf"{path.parent}: .*newer version of Klamm.*version {METADATA_VERSION + 1}"
+        ):
             await quorum.start(0, machine=MetadataStateMachine(MetadataLog()))
 
     run_quorum(tmp_path, test, nodes=1)
@@ -257,7 +259,7 @@ def test_a_snapshot_of_a_newer_version_is_an_error_that_names_the_folder(tmp_pat
 
 def test_a_journal_of_a_newer_version_is_an_error_that_names_the_folder(tmp_path: Path) -> None:
     """The version is known only when the entry is committed. By then the node has started, and it stops."""
-    command = Command(decision_version=CURRENT + 1, become_controller={})
+    command = Command(decision_version=METADATA_VERSION + 1, become_controller={})
 
     async def test(quorum: Quorum) -> None:
         await quorum.start(0, machine=MetadataStateMachine(MetadataLog()))

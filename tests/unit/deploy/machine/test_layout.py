@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 from klamm.controller.config import ControllerConfig
-from klamm.deploy.machine import layout as module
 from klamm.deploy.machine.layout import ClusterLayout, directory_of, lay_out, local_network
 from klamm.deploy.node.config import CombinedConfig
 
@@ -147,13 +146,3 @@ def test_the_socket_directory_of_every_process_fits_the_path_limit(length: int) 
     shared = local_network(folder).socket_dir
     assert shared is not None
     assert directory_of(shared, "controller-12") == shared / "controller-12"
-
-
-def test_a_running_cluster_of_an_older_version_keeps_its_sockets(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    shared = tmp_path / "sockets"
-    monkeypatch.setattr(module, "PATH_BYTES_MAX", len(f"{shared}/65535"))
-    assert local_network(tmp_path).socket_dir != shared
-    shared.mkdir()
-    assert local_network(tmp_path).socket_dir == shared

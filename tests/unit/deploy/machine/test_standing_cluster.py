@@ -153,31 +153,6 @@ def test_kafka_port_in_use_starts_nothing(clusters: Clusters) -> None:
         _start(cluster)
 
 
-@pytest.mark.slow
-def test_a_cluster_of_an_older_version_gets_kafka_ports_once_it_is_down(clusters: Clusters) -> None:
-    clusters.create()
-    state = json.loads(state_path(clusters.folder).read_text(encoding="utf-8"))
-    del state["kafka_ports"]
-    state_path(clusters.folder).write_text(json.dumps(state), encoding="utf-8")
-    old = clusters.load()
-    _start(old)  # unchanged, it starts without an error
-    assert clusters.load().layout.kafka_bootstrap_servers == ""
-    old.stop(timeout_s=10, on_progress=lambda _: None)
-    new = clusters.load().with_kafka_ports()
-    assert new.layout.brokers[0].kafka_port is not None
-    assert clusters.load().layout == new.layout
-    assert new.layout.bootstrap_servers == old.layout.bootstrap_servers
-    _start(clusters.load())
-
-
-def test_kafka_ports_that_are_asked_for_and_in_use_are_an_error(clusters: Clusters) -> None:
-    cluster = clusters.create()
-    with socket.create_server(("127.0.0.1", 0)) as other:
-        port = other.getsockname()[1]
-        with pytest.raises(PortInUseError, match=str(port)):
-            cluster.with_kafka_ports(port)
-
-
 def test_failed_start_leaves_nothing_running(clusters: Clusters) -> None:
     cluster = clusters.create()
     state = json.loads(state_path(clusters.folder).read_text(encoding="utf-8"))
@@ -189,7 +164,7 @@ def test_failed_start_leaves_nothing_running(clusters: Clusters) -> None:
     assert set(cluster.states().values()) == {ProcessState.DOWN}
 
 
-@pytest.mark.parametrize("content", ["", "{}", "[]", '{"version": 99}', '{"version": 1, "processes": 3}'])
+@pytest.mark.parametrize("content", ["", "{}", "[]", '{"version": 99}', '{"version": 2, "processes": 3}'])
 def test_the_error_for_unreadable_state_names_the_remedy(clusters: Clusters, content: str) -> None:
     clusters.create()
     state_path(clusters.folder).write_text(content, encoding="utf-8")
@@ -241,6 +216,13 @@ def test_removal_keeps_other_files(clusters: Clusters, is_readable: bool) -> Non
         state_path(clusters.folder).write_text("", encoding="utf-8")
     assert remove(clusters.folder) == ["broker-7", "node-1.txt"]
     assert sorted(path.name for path in clusters.folder.rglob("*")) == ["broker-7", "node-1.txt", "thesis.txt"]
+
+
+def test_a_port_for_metrics_that_is_asked_for_and_in_use_is_an_error(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        with pytest.raises(PortInUseError, match=str(port)):
+            ClusterPlan(first_http_port=port).lay_out(tmp_path)
 
 
 def test_a_folder_without_a_cluster(clusters: Clusters) -> None:

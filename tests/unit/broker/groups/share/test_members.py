@@ -16,7 +16,6 @@ from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import GroupState, GroupType
 from klamm.broker.groups.share_config import ShareGroupConfig
 from klamm.broker.groups.share_request import DescribedShareGroup, ShareHeartbeatRequest, ShareHeartbeatResult
-from klamm.cluster.features import KAFKA_4_4_LEVEL
 from klamm.proto.errors import ErrorCode
 
 NONE, NOT_FOUND = ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND
@@ -129,15 +128,6 @@ def test_an_invalid_join_leaves_no_group(wrong: dict[str, Any], message: str) ->
         result = await world.coordinator.share_heartbeat(replace(ShareHeartbeatRequest("g", "a", 0, ("t",)), **wrong))
         assert (result.error, result.message) == (ErrorCode.INVALID_REQUEST, message)
         assert not list(world.coordinator.groups())
-
-    run(scenario)
-
-
-def test_below_the_feature_level_the_error_says_what_to_do() -> None:
-    async def scenario(world: World) -> None:
-        await world.coordinator.on_metadata(world.image, replace(world.image, metadata_version=KAFKA_4_4_LEVEL))
-        for result in (await world.beat("a"), await world.described()):
-            assert (result.error, "klamm features upgrade" in result.message) == (ErrorCode.UNSUPPORTED_VERSION, True)
 
     run(scenario)
 

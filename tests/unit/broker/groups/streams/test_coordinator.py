@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -23,7 +22,6 @@ from klamm.broker.groups.streams_config import StreamsGroupConfig
 from klamm.broker.kafka.context import RequestContext
 from klamm.broker.kafka.messages import class_name, response_schema
 from klamm.broker.security.identity import NOBODY
-from klamm.cluster.features import KAFKA_4_4_LEVEL, METADATA_LEVEL_MAX
 from klamm.proto.command_pb2 import Command, CommandResponse, CreatedTopic, CreateTopicsResult
 from klamm.proto.errors import ErrorCode
 
@@ -55,13 +53,13 @@ def run(scenario: Callable[[CoordinatorUnderTest], Awaitable[None]], topics: dic
 class Handlers:
     """Calls them for the coordinator. The controllers answer every creation of a topic with `creation_error`."""
 
-    def __init__(self, test: CoordinatorUnderTest, version: int, level: int = METADATA_LEVEL_MAX) -> None:
+    def __init__(self, test: CoordinatorUnderTest, version: int) -> None:
         self._version = version
         self.commands: list[Command] = []
         self.creation_error = NONE
 
         def image() -> Any:
-            return replace(test.image, metadata_version=level)
+            return test.image
 
         self._broker: Any = SimpleNamespace(
             groups=test.coordinator,
@@ -127,15 +125,6 @@ def test_missing_internal_topics_are_created_for_the_client_and_it_hears_why_tha
         assert response.heartbeat_interval == timedelta(seconds=5)
 
     run(scenario, {"in": 2})
-
-
-def test_there_are_no_streams_groups_before_the_feature_is_on() -> None:
-    async def scenario(test: CoordinatorUnderTest) -> None:
-        response = await Handlers(test, 1, KAFKA_4_4_LEVEL).call("streams_group_heartbeat", **JOIN)
-        assert response.error_code == ErrorCode.UNSUPPORTED_VERSION
-        assert not list(test.coordinator.groups())
-
-    run(scenario, all_topics(2))
 
 
 def test_k6_an_empty_group_changes_its_type_both_ways_and_keeps_its_offsets() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 from uuid import UUID, uuid4
 
@@ -221,12 +220,11 @@ RELEASE_4_4 = {
 @pytest.mark.parametrize(
     ("updates", "error", "why"),
     [
-        ({"metadata.version": 25}, ErrorCode.none, ""),
-        ({"metadata.version": 25, "transaction.version": 2, "group.version": 1}, ErrorCode.none, ""),
+        ({"metadata.version": 33}, ErrorCode.none, ""),
+        ({"metadata.version": 33, "transaction.version": 2, "group.version": 1}, ErrorCode.none, ""),
         ({"transaction.version": 2}, ErrorCode.none, ""),  # it is at this level already
-        ({"metadata.version": 25, "transaction.version": 1}, ErrorCode.invalid_update_version, "'transaction.version'"),
-        ({"metadata.version": 33, "share.version": 0}, ErrorCode.invalid_update_version, "cannot be lowered"),
-        ({"metadata.version": 34}, ErrorCode.invalid_update_version, "the newest is 33"),
+        ({"metadata.version": 33, "transaction.version": 1}, ErrorCode.invalid_update_version, "'transaction.version'"),
+        ({"metadata.version": 33, "share.version": 0}, ErrorCode.invalid_update_version, "is always 2"),
         (RELEASE_4_4, ErrorCode.none, ""),
         ({"other.version": 1} | RELEASE_4_4, ErrorCode.invalid_update_version, "'other.version'"),
     ],
@@ -240,43 +238,6 @@ def test_only_the_version_of_the_metadata_is_raised(
     assert why in (response.error_message or "")
     if version < 2:
         assert [result.error_code for result in response.results] == [error] * len(updates)
-
-
-def asked_level(now: int, updates: dict[str, int], version: int = 1) -> tuple[int | None, Any]:
-    """The level of the metadata that the controllers are asked for, and the response."""
-    handlers = Handlers(cluster_of(1))
-    handlers.cluster.state = replace(handlers.cluster.state, image=replace(handlers.image, metadata_version=now))
-    wanted = [{"feature": name, "max_version_level": level} for name, level in updates.items()]
-    response = handlers.ask("update_features", version, feature_updates=wanted)
-    commands = handlers.controllers.commands
-    return commands[-1].update_features.metadata_version if commands else None, response
-
-
-@pytest.mark.parametrize(
-    ("now", "updates", "level"),
-    [
-        (28, RELEASE_4_4, 34),
-        (28, {"metadata.version": 33}, 33),
-        (33, {"share.version": 2}, 34),
-        (33, {"streams.version": 1}, 34),
-        (33, {"share.version": 1}, None),
-        (33, {"share.version": 0, "streams.version": 1}, None),
-        (28, {"share.version": 2}, None),
-        (34, {"metadata.version": 33}, 34),
-    ],
-)
-def test_share_groups_and_streams_groups_are_one_more_level_of_the_metadata(
-    now: int, updates: dict[str, int], level: int | None
-) -> None:
-    asked, response = asked_level(now, updates, version=2)
-    assert asked == level
-    assert ("come together" in (response.error_message or "")) == (level is None)
-
-
-def test_the_features_of_an_older_release_that_klamm_lacks_fail_alone() -> None:
-    level, response = asked_level(28, RELEASE_4_4 | {"metadata.version": 29, "share.version": 1})
-    assert (level, response.error_code) == (29, ErrorCode.none)
-    assert [each.feature for each in response.results if each.error_code] == ["share.version", "streams.version"]
 
 
 @pytest.mark.parametrize(

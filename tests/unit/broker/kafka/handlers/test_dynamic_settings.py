@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 from harness.kafka_handlers import PROPERTIES, Handlers
 from harness.metadata_cluster import check_round_trips, cluster_of
-from klamm.cluster.features import LOGS_COMPARED_LEVEL
 from klamm.cluster.security import audit_trail
 from klamm.controller.decisions import configs
-from klamm.controller.decisions.decision_version import KAFKA_4_4, LOGS_COMPARED
-from klamm.proto.command_pb2 import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsCommand
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND = range(3)
@@ -132,12 +128,6 @@ def test_a_dead_letter_topic_that_cannot_work_is_refused() -> None:
     assert alter(handlers, GROUP, "g", {key: "missing"}) == ""
 
 
-def test_klamms_own_settings_of_groups_need_the_level_of_share_groups() -> None:
-    handlers = Handlers(cluster_of(1, version=KAFKA_4_4))
-    assert "klamm features upgrade" in alter(handlers, GROUP, "g", {"share.retry.backoff.ms": "1"})
-    assert alter(handlers, GROUP, "g", {"share.delivery.count.limit": "3"}) == ""
-
-
 def test_names_of_groups_and_their_number_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(configs._FREELY_NAMED, GROUP, configs._FREELY_NAMED[GROUP]._replace(count_max=1))
     handlers, values = broker(), {SESSION: "50000"}
@@ -146,21 +136,6 @@ def test_names_of_groups_and_their_number_are_limited(monkeypatch: pytest.Monkey
     responses = handlers.ask("incremental_alter_configs", resources=resources).responses
     assert [each.error_code.name for each in responses] == [*["invalid_request"] * 2, "none", "policy_violation"]
     assert alter(handlers, GROUP, "a", {SESSION: "60000"}) == ""
-
-
-@pytest.mark.parametrize(
-    ("kind", "name", "key"), [(GROUP, "g", SESSION), (METRICS, "m", "interval.ms"), (BROKER, "", "max.connections")]
-)
-def test_nothing_is_stored_that_older_nodes_would_ignore(kind: Any, name: str, key: str) -> None:
-    handlers = broker()
-    old = replace(handlers.image, metadata_version=LOGS_COMPARED_LEVEL)
-    resource = AlterConfigsResource(
-        resource_type=kind, resource_name=name, configs=[AlterableConfig(name=key, value="50000")]
-    )
-    command = IncrementalAlterConfigsCommand(resources=[resource])
-    assert not configs.decide_incremental_alter_configs(old, command, LOGS_COMPARED).records
-    handlers.cluster.state = replace(handlers.cluster.state, image=old)
-    assert "klamm features upgrade" in alter(handlers, kind, name, {key: "50000"})
 
 
 # --- brokers ---
@@ -271,19 +246,10 @@ def test_changes_of_log_levels_are_refused_as_by_kafka(log: pytest.LogCaptureFix
 # --- client metrics ---
 
 
-def test_a_subscription_is_stored_listed_and_deleted() -> None:
+def test_there_are_no_subscriptions_and_a_new_one_is_refused_with_the_reason() -> None:
     handlers = broker()
-    assert alter(handlers, METRICS, "m", {"metrics": "a.", "match": r"client_id=shop-\p{Digit}+"}) == ""
-    assert alter(handlers, METRICS, "m", {"metrics": "b."}, APPEND) == ""
-    described = {name: (each.value, each.config_source) for name, each in describe(handlers, METRICS, "m").items()}
-    assert (described["metrics"], described["interval.ms"]) == (("a.,b.", 7), ("300000", 5))
-    assert [each.resource_name for each in handlers.ask("list_config_resources", 0).config_resources] == ["m"]
-    for key, value, error in (
-        ("interval.ms", "99", "invalid_request"),
-        ("other", "1", "invalid_request"),
-        ("match", "host=a", "invalid_config"),
-        ("match", "client_id=(", "invalid_config"),
-    ):
-        assert alter(handlers, METRICS, "m", {key: value}).startswith(error)
-    assert alter(handlers, METRICS, "m", dict.fromkeys(described)) == ""
+    refusal = alter(handlers, METRICS, "m", {"metrics": "*"})
+    assert refusal.startswith("invalid_request") and "does not collect metrics" in refusal
+    assert describe(handlers, METRICS, "m") == {}
     assert listed(handlers, METRICS) == []
+    assert not handlers.ask("list_config_resources", 0).config_resources

@@ -13,7 +13,6 @@ from klamm.broker.security.identity import ClientIdentity
 from klamm.cluster.security.acls import PatternType
 from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.security.scram_credential import ScramCredential, ScramMechanism
-from klamm.controller.decisions.decision_version import KAFKA_4_4, LOGS_COMPARED
 
 ADMIN, ANN = ClientIdentity("User:admin", "127.0.0.1"), ClientIdentity("User:ann", "127.0.0.1")
 
@@ -61,16 +60,13 @@ def test_acls_are_created_described_and_deleted(handlers: Handlers, version: int
     assert [entry.name for entry in handlers.image.access_rules.entries] == ["payments"]
 
 
-@pytest.mark.parametrize(
-    ("version", "error"), [(LOGS_COMPARED, ErrorCode.unsupported_version), (KAFKA_4_4, ErrorCode.none)]
-)
-def test_an_acl_for_a_network_waits_until_all_nodes_know_networks(version: int, error: ErrorCode) -> None:
-    cluster = MetadataCluster(decision_version=version)
+def test_an_acl_can_name_a_network() -> None:
+    cluster = MetadataCluster()
     cluster.become_controller()
     cluster.start_brokers(1)
     handlers = Handlers(cluster, authorization=Authorization(True, frozenset({"User:admin"})))
     handlers.client = ADMIN
-    assert handlers.ask("create_acls", creations=[acl(host="10.0.0.0/8")]).results[0].error_code is error
+    assert handlers.ask("create_acls", creations=[acl(host="10.0.0.0/8")]).results[0].error_code is ErrorCode.none
     assert handlers.ask("create_acls", creations=[acl(host="10.0.0.1")]).results[0].error_code is ErrorCode.none
 
 

@@ -227,7 +227,8 @@ def test_rule_42_a_clock_in_doubt_neither_begins_nor_ends_the_time_of_a_tombston
     def stays(*, is_confirmed: bool, jump_ms: int) -> bool:
         disk.clock.jump(jump_ms)
         if is_confirmed:
-            clock.answered_without_verdict()
+            clock._look()
+            clock._confirm(clock.own_wall_ms() - clock.monotonic_ms())  # the other nodes have jumped too
             disk.clock.advance(SETTLE_MS_MIN)
         for index in range(20):
             append_keyed(disk.log, (b"other", b"%d" % index * 20))

@@ -94,11 +94,6 @@ def test_a_log_that_is_copied_again_is_set_aside_whole() -> None:
     assert cut(90, starts_over=True) == copy(10, is_overruled=False)
 
 
-def test_with_older_metadata_any_election_may_have_been_asked_for() -> None:
-    assert cut(50, controllers_decide=False) == copy(50, is_overruled=True)
-    assert cut(90, controllers_decide=False) == TruncateTo(Offset(90))
-
-
 def test_rule_36_records_that_compaction_has_removed_on_the_leader_are_no_conflict() -> None:
     assert cut(50, gap_end=80) == TruncateTo(Offset(50))
     assert cut(50, gap_end=70) == stop(Objection.COMMITTED, 70)
