@@ -1,6 +1,6 @@
 """One configuration key, and the parsers for its values. Pure.
 
-The messages are part of what controllers decide, which must stay the same in later versions.
+The messages appear in the controllers' decisions. Changing one needs a new metadata.version (features.py).
 """
 
 from __future__ import annotations

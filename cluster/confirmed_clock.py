@@ -106,7 +106,7 @@ class ConfirmedClock:
 
 def confirmed_wall_ms(clock: Clock) -> int | None:
     """The wall time by which data may be deleted; None while it is in doubt. A clock that is compared with no other,
-    as in a tool that opens a log, is believed.
+    as in a tool that opens a log, is trusted.
     """
     return clock.confirmed_wall_ms() if isinstance(clock, ConfirmedClock) else clock.wall_ms()
 

@@ -1,4 +1,4 @@
-"""Whether a share group's dead-letter topic can take its records (KIP-1191). Pure.
+"""Checks that a share group's dead-letter topic can take its records (KIP-1191). Pure.
 
 Kafka accepts any name as a setting, and drops the records if the topic is unfit. Klamm refuses such a setting.
 """
@@ -11,7 +11,7 @@ from .topic_config import DEAD_LETTER_ENABLE, topic_name_error
 
 
 def dead_letter_problem(settings: GroupSettings, image: MetadataImage) -> str | None:
-    """Says what the user must mend. None if the group has no dead-letter topic, or it is fit, or it may be created."""
+    """Returns what the user must fix, or None if the group has no dead-letter topic, or a usable or creatable one."""
     name, prefix = settings.errors_deadletterqueue_topic_name, settings.errors_deadletterqueue_topic_name_prefix
     if not name:
         return None

@@ -1,4 +1,4 @@
-"""What changed from one image to the next, and what that means for one broker. Pure.
+"""The changes from one metadata image to the next, and their effect on one broker. Pure.
 
 Both images share the objects of unchanged topics (`image.py`), so only changed topics are examined.
 """

@@ -4,7 +4,7 @@ The lists are those of Apache Kafka 4.4, so they also have keys that Klamm ignor
 name and the scope of a key. Its value is for the brokers to check (broker/dynamic_config.py): that can take their file,
 their listeners, or a key store on their disk.
 
-The lists are part of what controllers decide, which must stay the same in later versions.
+The controllers' decisions depend on these lists. Changing one needs a new metadata.version (features.py).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 from .config_key import ConfigKey
 
 DYNAMIC_KEYS_MAX: Final = 500
-"""Of one broker, or of the cluster. The names of listeners are free, so there would be no end otherwise."""
+"""The limit for one broker, or for the cluster. Listeners can have any name, so there are endless valid keys."""
 
 _OF_ANY_SCOPE: Final = frozenset(
     """

@@ -8,7 +8,7 @@ the same: the limits may have changed since, or differ between brokers.
 A kind of group reads its fields of `GroupSettings`. The broker's keys and limits count as soon as a class in
 `GroupConfig` declares them.
 
-The messages of the parsers are part of what controllers decide, which must stay the same in later versions.
+The parsers' messages appear in the controllers' decisions. Changing one needs a new metadata.version (features.py).
 """
 
 from __future__ import annotations
@@ -176,7 +176,7 @@ _DEFINITIONS: Final = (
         "string",
         _dead_letter_topic,
         "",
-        "The topic for records that a share group gives up. If it is empty, there is none.",
+        "The topic for records that a share group rejects or cannot deliver. If it is empty, there is none.",
         "",
     ),
     ConfigKey(

@@ -16,7 +16,7 @@ from .image import MetadataImage
 
 TENURES_MAX: Final = 1_000
 UNKNOWN_TENURE: Final = 0
-"""For an offset before the oldest tenure that is remembered."""
+"""The id for an offset before the oldest tenure that is remembered."""
 
 
 class Tenure(NamedTuple):

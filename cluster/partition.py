@@ -44,9 +44,9 @@ class ElectionEvidence(NamedTuple):
     is_deposed: bool = False
     """The last leader was deposed, and only a comparison elects the next one."""
     is_unconfirmed: bool = False
-    """No replica was presumed whole when the `uncompared_replicas` were passed over, or they have disproved it."""
+    """No replica was presumed complete when the `uncompared_replicas` were passed over, or they have disproved it."""
     complete_leader_epoch: LeaderEpoch = NO_LEADER_EPOCH
-    """The leader of this epoch was presumed whole then. If it was, no other replica has further records of it."""
+    """The leader of this epoch was presumed complete then. If it was, no other replica has further records of it."""
 
 
 NO_EVIDENCE: Final = ElectionEvidence()
@@ -73,12 +73,12 @@ class PartitionImage:
     first_leader_epoch: LeaderEpoch = FIRST_LEADER_EPOCH  # that of its creation
     unclean_leader_epoch: LeaderEpoch = NO_LEADER_EPOCH
     """The newest leader epoch that began with an unclean election that somebody asked for, by the command or with
-    unclean.leader.election.enable. Committed records of older epochs may be given up."""
+    unclean.leader.election.enable. Committed records of older epochs may be discarded."""
     uncompared_replicas: tuple[BrokerId, ...] = ()
     """They were absent when a leader was elected by comparing logs, and were not in the ISR since. Their records may be
     committed although their high watermarks, which are stored only now and then, do not say so."""
     conflicting_replicas: tuple[BrokerId, ...] = ()
-    """They hold committed records that the leader lacks, and no election can mend that without a loss. They do not
+    """They hold committed records that the leader lacks, and no election can fix that without a loss. They do not
     follow until an unclean election has chosen a side."""
     evidence: ElectionEvidence = NO_EVIDENCE
 

@@ -1,4 +1,4 @@
-"""What is wrong on one node. Whoever sees damage, or has to wait, says so here and nowhere else. Pure.
+"""The list of a node's problems. Code that finds damage, or has to wait, reports that here and nowhere else. Pure.
 
 The status, the console, the metrics and the alerts all read this list (rule 44). It is kept in memory only: a problem
 that outlasts a restart must be reported again.
@@ -58,9 +58,9 @@ class Problems:
         end_offset: int = NONE_ID,
         broker_id: int | None = None,
     ) -> None:
-        """Tells of something that lasts until `clear` is called. A repeated report replaces the earlier one.
+        """Reports a problem that lasts until `clear` is called. A repeated report replaces the earlier one.
 
-        :param message: whole sentences that say what is wrong and what to do. The partition and the broker are shown
+        :param message: complete sentences that say what is wrong and what to do. The partition and the broker are shown
             in front of them. Keep it the same while nothing changes: each new text is sent to the controllers.
         :param end_offset: the first offset after those concerned.
         :param broker_id: the broker that a controller speaks of.
@@ -98,7 +98,7 @@ class Problems:
         broker_id: int | None = None,
         size_bytes: int = 0,
     ) -> None:
-        """Tells of something that is over, such as a repair that copied `size_bytes`. See `report`."""
+        """Records an event that is over, such as a repair that copied `size_bytes`. See `report`."""
         self._events.append(self._problem(topic, partition, kind, message, first_offset, end_offset, broker_id))
         self.event_counts[kind] += 1
         self.event_bytes[kind] += size_bytes
@@ -113,7 +113,7 @@ class Problems:
         return list(self._problems.values())
 
     def summary(self) -> ProblemReport:
-        """What is passed on to others, bounded in size. It is the same object until something changes."""
+        """Returns the report for other nodes, bounded in size. It is the same object until something changes."""
         if self._summary is None:
             problems = self._problems.values()
             shown = heapq.nsmallest(PROBLEMS_MAX, problems, key=lambda problem: not is_fault(problem.kind))

@@ -1,4 +1,4 @@
-"""What the metadata remember of the last `klamm recover` (rule 43). Pure."""
+"""The record of the last `klamm recover` in the metadata (rule 43). Pure."""
 
 from __future__ import annotations
 

@@ -5,8 +5,8 @@ The keys are Kafka's; those that have no effect in Klamm are in `topic_tuning.py
 (Kafka's `log.*` names) that sets the cluster-wide default. A value comes from the first of these that has one: the
 topic, the cluster-wide dynamic default, the broker's own file, the default here.
 
-The messages for invalid names and values are part of what controllers decide, which must stay the same in later
-versions.
+The messages for invalid names and values are part of the controllers' decisions. Changing one needs a new
+metadata.version (features.py).
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ _DEFINITIONS: Final = (
         "boolean",
         boolean,
         "false",
-        "Whether share groups may use the topic for the records that they give up.",
+        "Whether share groups may use the topic as their dead-letter topic.",
         "",
     ),
     number_key(

@@ -61,7 +61,7 @@ async def run(
 
 
 class _Controller:
-    """The controller as a `Node`: it starts to the end even if it is told to stop meanwhile, for that takes no time."""
+    """The controller as a `Node`: its start is quick, so a request to stop waits until it has finished."""
 
     left_logs_open: Final = False
 

@@ -71,7 +71,7 @@ INTERNAL_COMMANDS: Final = frozenset(
 
 
 class Raft(Protocol):
-    """What this needs of `RaftNode`."""
+    """The part of `RaftNode` that the active controller uses. Tests supply a fake."""
 
     @property
     def role(self) -> RaftRole: ...
@@ -127,7 +127,7 @@ class ActiveController:
         self._best_logs = best_logs
         self._damaged_replicas = damaged_replicas
         self.problems: Final = problems or Problems(clock, controller_id=node_id)
-        """What this controller sees itself, active or not. DescribeQuorum returns it."""
+        """The problems that this controller has found, whether it is active or not. DescribeQuorum returns them."""
         self.history: Final = HistoryCheck(lambda: machine.state, self.problems, self._commit_barrier, self._resign)
         self._trail = AuditTrail()
         self._started_ms = clock.wall_ms()
@@ -151,7 +151,7 @@ class ActiveController:
 
     @property
     def active_id(self) -> NodeId | None:
-        """Who leads, as far as this controller knows."""
+        """The id of the active controller, as far as this one knows."""
         return self._node_id if self.is_active else self._raft.leader_id
 
     def role_changed(self, role: RaftRole, term: int) -> None:

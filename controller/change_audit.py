@@ -1,4 +1,4 @@
-"""Who has changed what: lines for the audit trail, made from the records that a committed command has produced.
+"""Writes the audit trail's lines about changes, from the records that a committed command has produced.
 
 They are made from the records, not from the command, so they tell what has really changed, even if the client has not
 waited for its response. And they are made from the records' own fields, so a new kind of command or record needs no
@@ -61,7 +61,7 @@ def log_changes(command: Command, records: Sequence[MetadataRecord], before: Met
 
 
 def _fields(message: Any, name_of: Callable[[bytes], str], suffix: str = "") -> Iterator[tuple[str, object]]:
-    """Those of inner messages, too. The elements of a list get their place as a suffix."""
+    """The result includes the fields of nested messages. The elements of a list get their place as a suffix."""
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
         name = f"{'acl_' if field.name in ('principal', 'host') and _is_acl(message) else ''}{field.name}{suffix}"

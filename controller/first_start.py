@@ -1,4 +1,4 @@
-"""Whether a controller without data may start as a new one.
+"""Decides whether a controller without data may start as a new one.
 
 A controller that lost its data must not: it could vote for a leader that lacks entries which it once acked, or vote
 twice. Its own folder cannot tell the two apart, but the other controllers can. Each of them remembers from which others
@@ -15,7 +15,7 @@ Controllers that start together answer at different moments: one may not listen 
 another by the time that one answers. So the question is repeated a few times before nobody can tell.
 
 That last case rests on the operator's word that the quorum is new. Without this word, a controller waits until every
-other voter has answered, and meanwhile answers them that it is empty (`wait_until_all_have_answered`).
+other voter has answered, and until then tells them that it is empty (`wait_until_all_have_answered`).
 """
 
 from __future__ import annotations
@@ -138,7 +138,7 @@ async def _answer_as_empty(config: ControllerConfig) -> grpc.aio.Server:
 
 
 async def _ask_all(node_id: NodeId, others: Mapping[NodeId, Address], network: NodeNetwork) -> Responses:
-    """Asks all others, and then again those who have told nothing, as long as one of them is known to take part."""
+    """Asks all other controllers, and repeats the question while a known participant has not answered."""
     responses: dict[NodeId, DescribeQuorumResponse | None] = dict.fromkeys(others)
     for number in range(ROUNDS_MAX):
         if number:
@@ -203,7 +203,7 @@ def _known(node_id: NodeId, responses: Responses) -> dict[NodeId, set[NodeId]]:
 
 
 def _silent(known: Mapping[NodeId, set[NodeId]]) -> list[NodeId]:
-    """Returns the controllers that have taken part, but have not told whom they know."""
+    """Returns the controllers that have taken part, but have not reported their list of participants."""
     return sorted(set().union(*known.values()) - {other for other, participants in known.items() if participants})
 
 

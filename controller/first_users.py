@@ -1,4 +1,4 @@
-"""The users with whom a new cluster begins (KIP-900). Where all clients must log in, nobody else could add the first.
+"""The first users of a new cluster (KIP-900). If all clients must log in, there is no other way to add the first user.
 
 They are given when the controllers' folders are formatted, and wait there in a file. The first active controller of the
 cluster adds them in the same command with which it names the cluster. After that, the file has no effect.

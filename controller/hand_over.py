@@ -8,24 +8,18 @@ again during the maintenance hands over again.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
-from typing import Final, Protocol
+from typing import Final
 
 from ..cluster.image import MetadataImage
 from ..proto.identifiers import BrokerId, NodeId
+from .raft.node import RaftNode
 from .state_machine import MetadataStateMachine
 
 _RETRY_S: Final = 0.5
 """The first pause between two attempts; it doubles each time. There may have been no live transferee, or it may have
-failed. The pauses keep failing transfers from holding up all commands.
+failed. The pauses keep failing transfers from blocking all commands.
 """
 _RETRY_S_MAX: Final = 60.0
-
-
-class TransferringRaft(Protocol):
-    """What this needs of `RaftNode`."""
-
-    def hand_over(self, avoid: Collection[NodeId]) -> NodeId | None: ...
 
 
 def nodes_to_avoid(image: MetadataImage, node_id: NodeId) -> frozenset[NodeId]:
@@ -36,7 +30,7 @@ def nodes_to_avoid(image: MetadataImage, node_id: NodeId) -> frozenset[NodeId]:
     return frozenset(NodeId(each.broker_id) for each in image.brokers.values() if each.in_maintenance)
 
 
-async def leave_during_maintenance(node_id: NodeId, raft: TransferringRaft, machine: MetadataStateMachine) -> None:
+async def leave_during_maintenance(node_id: NodeId, raft: RaftNode, machine: MetadataStateMachine) -> None:
     """Hands over whenever it has to, forever. For a controller that shares its process with the broker of its id."""
     retry_s = _RETRY_S
     while True:

@@ -1,4 +1,4 @@
-"""Finds out that the controllers are behind a broker, and stops their decisions then (rule 43).
+"""Detects that the controllers have older metadata than a broker, and then stops them from deciding (rule 43).
 
 Each broker says how far it has seen the metadata when it looks for the active controller. All of that was committed. So
 if this controller has other records there, its quorum has lost some. If its log is only shorter, it may be a follower,

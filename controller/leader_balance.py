@@ -1,4 +1,4 @@
-"""Moves leadership back to the preferred leaders: now and then the active controller elects them.
+"""Periodically moves leadership back to the preferred leaders.
 
 While a broker is away, others lead its partitions, and they go on leading after it has returned. Like Kafka's KRaft
 controllers, this checks every `leader.imbalance.check.interval.seconds`, and elects the preferred leader wherever that
@@ -13,18 +13,18 @@ import uuid
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from itertools import islice
-from typing import Final, Protocol
+from typing import Final
 
 from ..cluster.image import MetadataImage
 from ..proto.command_pb2 import (
     ELECTION_PREFERRED,
     Command,
-    CommandResponse,
     ElectLeadersCommand,
     TopicPartitionReference,
 )
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import TopicPartition
+from .active_controller import ActiveController
 
 logger = logging.getLogger(__name__)
 
@@ -33,18 +33,6 @@ ELECTIONS_MAX: Final = 1_000
 
 Replicas = AbstractSet[tuple[str, int, int]]
 """Topic, partition and broker."""
-
-
-class Balancer(Protocol):
-    """What this needs of `ActiveController`."""
-
-    @property
-    def is_active(self) -> bool: ...
-
-    @property
-    def image(self) -> MetadataImage: ...
-
-    async def propose(self, command: Command) -> CommandResponse: ...
 
 
 def imbalanced(
@@ -72,7 +60,7 @@ def imbalanced(
 
 
 async def balance_once(
-    controller: Balancer, full: AbstractSet[int] = frozenset(), damaged: Replicas = frozenset()
+    controller: ActiveController, full: AbstractSet[int] = frozenset(), damaged: Replicas = frozenset()
 ) -> int:
     """Proposes one election for all such partitions, and returns their number."""
     wanted = imbalanced(controller.image, full=full, damaged=damaged) if controller.is_active else []
@@ -88,7 +76,7 @@ async def balance_once(
 
 
 async def keep_balanced(
-    controller: Balancer,
+    controller: ActiveController,
     interval_s: float,
     full_brokers: Callable[[], AbstractSet[int]] = frozenset,
     damaged: Callable[[], Replicas] = frozenset,

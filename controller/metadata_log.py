@@ -19,7 +19,7 @@ from ..proto.metadata_pb2 import MetadataBatch, MetadataRecord
 TAIL_RECORDS_MAX: Final = 20_000
 TAIL_BYTES_MAX: Final = 8 * 1024 * 1024
 BATCH_BYTES_MAX: Final = 64 * 1024
-"""Enough for well over a thousand partitions. A broker replays a batch without a pause, and serves nobody meanwhile."""
+"""Enough for well over a thousand partitions. A broker replays a batch without a pause, and serves no requests then."""
 _COMMANDS: Final = 4
 
 

@@ -1,6 +1,6 @@
 """The controller's metrics, with the names that dashboards for Kafka use.
 
-What describes the whole cluster comes from the active controller only, because dashboards add up all nodes.
+Only the active controller reports cluster-wide metrics, because dashboards add up all nodes.
 """
 
 from __future__ import annotations

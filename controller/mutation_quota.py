@@ -19,7 +19,7 @@ BUCKETS_MAX: Final = 10_000
 
 
 class Charge(NamedTuple):
-    """What one command has taken of a quota."""
+    """The amount that one command was charged against a quota."""
 
     refused_ms: int = 0  # for how long the client must wait before it may send the command; 0: it is carried out
     counts: tuple[int, ...] = ()  # partitions, for each topic of the command
@@ -75,7 +75,7 @@ class MutationQuota:
         bucket = self._buckets.get(sharers)
         if bucket is None:
             if len(self._buckets) >= BUCKETS_MAX:
-                self._buckets.pop(next(iter(self._buckets)))  # the oldest; it begins anew if it is needed again
+                self._buckets.pop(next(iter(self._buckets)))  # the oldest; it starts full if it is needed again
             bucket = self._buckets[sharers] = TokenBucket()
         return bucket
 

@@ -87,7 +87,7 @@ class NodeClocks:
         return (ClockExchange(self._clock) if peer is None else peer.exchange).stamp(self._clock.wall_ms())
 
     def compare(self) -> ClockVerdict:
-        """Returns what brokers are told now, and reports the clocks that are wrong."""
+        """Returns the current verdict for the brokers, and reports the clocks that are wrong."""
         now_ms = self._clock.monotonic_ms()
         bases = self._bases(now_ms)
         majority = self._majority(bases)

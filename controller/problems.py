@@ -12,7 +12,9 @@ from ..proto.problems import is_fault
 from ..proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 
 BROKERS_PROBLEMS_MAX: Final = 1_000
-"""Of all brokers together. Each gets an equal share, so that one with many problems does not hide the others."""
+"""The limit for all brokers together. Each gets an equal share, so that one with many problems does not hide the
+others.
+"""
 BROKERS_EVENTS_MAX: Final = 200
 
 

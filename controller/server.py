@@ -26,12 +26,12 @@ from ..proto.problems_pb2 import ProblemKind
 from ..proto.raft_pb2_grpc import add_RaftServicer_to_server
 from ..transport.channels import controller_server, open_node_port
 from ..transport.node_identity import NodeRole
-from ..transport.node_network import SocketDirectoryError
+from ..transport.node_network import NodeNetwork, SocketDirectoryError
 from .active_controller import ActiveController
 from .config import ControllerConfig
 from .crash_probe import refuses_connections
 from .elections.unclean_recovery import UncleanRecovery
-from .first_start import check_is_new
+from .first_start import ask, check_is_new
 from .first_users import encode_users, read_users
 from .hand_over import leave_during_maintenance
 from .history_check import RecoveryNotices
@@ -40,7 +40,6 @@ from .metadata_log import MetadataLog
 from .monitoring import ControllerMetrics
 from .node_clocks import NodeClocks
 from .problems import damaged_replicas
-from .quorum_search import find_quorum
 from .raft.contract import RaftConfig
 from .raft.durable_files import DiskFiles, DurableFiles, SpareSpace
 from .raft.node import RaftNode
@@ -52,9 +51,9 @@ from .state_machine import MetadataStateMachine
 
 STOP_GRACE_S: Final = 0.3
 FIRST_ELECTION_TURN_MS: Final = 50
-"""For controllers on one machine. They start together, and a test waits for their first election."""
+"""This applies to controllers on one machine. They start together, and a test waits for their first election."""
 SPARE_SPACE_S: Final = 30
-"""How often spare space that was given up is taken again."""
+"""How often released spare space is reserved again."""
 FIRST_SPARE_SPACE_S: Final = 1
 """The start does not wait for it, and the cluster of a short test never writes it."""
 FILE_CHECK_S: Final = 60
@@ -64,6 +63,7 @@ _SERVICES: Final = (
     controller_pb2.DESCRIPTOR.services_by_name["Controller"].full_name,
     raft_pb2.DESCRIPTOR.services_by_name["Raft"].full_name,
 )
+_FIND_QUORUM_PAUSE_S: Final = 1.0
 
 
 class PortError(OSError):
@@ -132,7 +132,7 @@ class ControllerServer:
             on_failure=on_failure,
             file_system=file_system or DiskFiles(self._spare),
             decision_version=METADATA_VERSION,
-            on_file_mended=self._file_mended,
+            on_file_repaired=self._file_repaired,
         )
         self._recovery = UncleanRecovery(
             self._problems, grace_ms=config.recovery_grace_ms, timeout_ms=config.recovery_timeout_ms
@@ -237,7 +237,7 @@ class ControllerServer:
         await self._raft.start()
         self._fill_spare_space_after(FIRST_SPARE_SPACE_S)
         await self._server.start()
-        self._keep_running(self._keep_files_whole(), "file-check")
+        self._keep_running(self._check_files(), "file-check")
         if self._config.auto_leader_rebalance:
             balance = keep_balanced(
                 self._controller,
@@ -250,7 +250,7 @@ class ControllerServer:
             leave = leave_during_maintenance(self._config.node_id, self._raft, self._machine)
             self._keep_running(leave, "leave-during-maintenance")
         if self._bootstrap:
-            self._keep_running(find_quorum(self._raft, self._bootstrap, config.network), "find-quorum")
+            self._keep_running(_find_quorum(self._raft, self._bootstrap, config.network), "find-quorum")
         self._health.set_serving(True)
 
     async def stop(self) -> None:
@@ -264,7 +264,7 @@ class ControllerServer:
         await self._sessions.stop()
         self._service.close()
         await self._server.stop(STOP_GRACE_S)
-        self._raft.mend_files()  # the last moment at which their content is in memory
+        self._raft.repair_files()  # the last moment at which their content is in memory
         await self._raft.stop()
 
     def _became_active(self) -> None:
@@ -280,12 +280,12 @@ class ControllerServer:
         if self._controller.is_active:
             self._recovery_notices.image_changed(self._machine.image)
 
-    async def _keep_files_whole(self) -> None:
+    async def _check_files(self) -> None:
         while True:
             await asyncio.sleep(FILE_CHECK_S)
-            self._raft.mend_files()
+            self._raft.repair_files()
 
-    def _file_mended(self, name: str) -> None:
+    def _file_repaired(self, name: str) -> None:
         message = f"The file {name} of this controller was damaged, and is written again. Check its disk."
         self._problems.note("", NONE_ID, ProblemKind.FILE_REBUILT, message)
 
@@ -355,3 +355,14 @@ def _way_to_quorum(
     if not joins_later(config.metadata_log_dir, file_system=file_system):
         return config.voters, own, config.bootstrap
     return {}, config.listen, (own,)
+
+
+async def _find_quorum(raft: RaftNode, addresses: Collection[Address], network: NodeNetwork) -> None:
+    """Asks the bootstrap servers for the quorum whenever this controller knows no leader (KIP-853). Runs forever."""
+    while True:
+        if raft.leader_id is None:
+            responses = await asyncio.gather(*(ask(address, network) for address in addresses))
+            for response in responses:
+                if response is not None and response.quorum_id == raft.quorum_id:
+                    raft.introduce({NodeId(node.controller_id): (node.host, node.port) for node in response.nodes})
+        await asyncio.sleep(_FIND_QUORUM_PAUSE_S)

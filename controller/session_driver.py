@@ -14,16 +14,17 @@ import contextlib
 import logging
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from ..cluster.broker import Endpoint
 from ..cluster.clock import Clock
-from ..proto.command_pb2 import Command, CommandResponse
+from ..proto.command_pb2 import Command
 from ..proto.controller_pb2 import BrokerDisk, BrokerHeartbeat, BrokerHeartbeatResponse, QuorumNode
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerEpoch, BrokerId, MetadataOffset
 from ..proto.problems_pb2 import ProblemReport
 from ..transport.cancellation import end_tasks
+from .active_controller import ActiveController
 from .elections.unclean_recovery import UncleanRecovery
 from .node_clocks import NodeClocks
 from .sessions import (
@@ -41,12 +42,6 @@ logger = logging.getLogger(__name__)
 TICK_MS_MAX: Final = 250
 PROBE_PAUSES_MS: Final = (0, 10, 40)
 """Before each look at the port of a broker whose stream broke. A dying process closes one socket after another."""
-
-
-class Proposer(Protocol):
-    """What this needs of `ActiveController`."""
-
-    async def propose(self, command: Command) -> CommandResponse: ...
 
 
 class SessionStream:
@@ -110,7 +105,7 @@ class SessionDriver:
         self._crash_grace_ms = crash_grace_ms
         # A tick detects silent brokers. Anything due sooner (the grace of a broken stream) has its own timer.
         self._tick_interval_ms = max(self._sessions.tick_interval_ms, min(session_timeout_ms // 10, TICK_MS_MAX))
-        self._proposer: Proposer | None = None  # while active
+        self._proposer: ActiveController | None = None  # while active
         self._streams: dict[SessionStream, None] = {}  # in order of arrival; they end in this order too
         self._current: dict[BrokerId, SessionStream] = {}  # the stream of the broker's latest heartbeat
         self.full_brokers: frozenset[int] = frozenset()
@@ -118,7 +113,7 @@ class SessionDriver:
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
 
-    def became_active(self, proposer: Proposer) -> None:
+    def became_active(self, proposer: ActiveController) -> None:
         """This controller became active: the sessions begin, with a full timeout for every broker."""
         self._proposer = proposer
         self._sessions.became_active(self._machine.image, self._clock.monotonic_ms())
@@ -163,7 +158,7 @@ class SessionDriver:
         return [heartbeat.disk for heartbeat in heartbeats if heartbeat is not None and heartbeat.HasField("disk")]
 
     def problems(self) -> dict[BrokerId, ProblemReport]:
-        """What the brokers that have a stream last reported. Empty while this controller is not active."""
+        """The latest problem reports of the connected brokers. Empty while this controller is not active."""
         return {broker_id: stream.problems for broker_id, stream in self._current.items()}
 
     def open(self) -> SessionStream:
@@ -283,7 +278,7 @@ class SessionDriver:
         """Acts after `wait_ms`, for events that are due before the next tick."""
         asyncio.get_running_loop().call_later(wait_ms / 1000, self._act)
 
-    async def _propose(self, proposer: Proposer, proposal: Proposal) -> None:
+    async def _propose(self, proposer: ActiveController, proposal: Proposal) -> None:
         logger.info("broker_session proposal=%s", proposal)
         response = await proposer.propose(_command(proposal))
         if response.error_code != ErrorCode.NONE:
@@ -295,7 +290,7 @@ class SessionDriver:
             self._sessions.proposal_failed(proposal.broker_id, self._clock.monotonic_ms())
             self._act_after(FAILED_PROPOSAL_RETRY_MS + 1)
 
-    async def _elect(self, proposer: Proposer, command: Command) -> None:
+    async def _elect(self, proposer: ActiveController, command: Command) -> None:
         command.request_id = uuid.uuid4().bytes
         response = await proposer.propose(command)
         logger.info(

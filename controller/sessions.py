@@ -1,4 +1,4 @@
-"""Which brokers are alive, as the active controller sees it, and what it should propose because of that (KIP-631).
+"""Tracks which brokers are alive, and decides what the active controller should propose as a result (KIP-631).
 
 Pure: events and the time go in, responses and proposals come out. A proposal takes effect only when it is committed and
 visible in the image. Until then it is pending. There is one pending proposal per broker, and it is repeated if nothing

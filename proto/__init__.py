@@ -1,1 +1,1 @@
-"""The gRPC contracts, their generated code, and the words every part of Klamm shares."""
+"""The gRPC contracts, their generated code, and the types that all parts of Klamm share."""

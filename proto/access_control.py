@@ -20,12 +20,12 @@ CLUSTER_NAME: Final = "kafka-cluster"
 USER_PREFIX: Final = "User:"
 EVERYBODY: Final = "User:*"
 ANONYMOUS: Final = "User:ANONYMOUS"
-"""Who has not logged in."""
+"""The principal of a client that has not logged in."""
 _IN_TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 class ResourceType(IntEnum):
-    """What an entry protects."""
+    """The type of resource that an entry protects."""
 
     ANY = 1  # only in filters
     TOPIC = 2
@@ -37,7 +37,7 @@ class ResourceType(IntEnum):
 
 
 class PatternType(IntEnum):
-    """How the name of an entry is meant."""
+    """How an entry's name is matched against resource names."""
 
     ANY = 1  # only in filters
     MATCH = 2  # only in filters: all entries that apply to a name
@@ -46,7 +46,7 @@ class PatternType(IntEnum):
 
 
 class Operation(IntEnum):
-    """What somebody wants to do."""
+    """The operation that a client wants to perform."""
 
     ANY = 1  # only in filters
     ALL = 2
@@ -66,7 +66,7 @@ class Operation(IntEnum):
 
     @property
     def label(self) -> str:
-        """As Kafka's tools write it: DescribeConfigs."""
+        """The name as Kafka's tools write it, such as DescribeConfigs."""
         return "".join(word.capitalize() for word in self.name.split("_"))
 
 
@@ -101,7 +101,7 @@ SUPPORTED_OPERATIONS: Final = {
     ResourceType.DELEGATION_TOKEN: (Operation.DESCRIBE,),
     ResourceType.USER: (Operation.CREATE_TOKENS, Operation.DESCRIBE_TOKENS),
 }
-"""What can be done with a resource. Entries for anything else have no effect."""
+"""The operations that apply to each type of resource. Entries for anything else have no effect."""
 
 
 class Permission(IntEnum):
@@ -122,7 +122,7 @@ def is_address(host: str) -> bool:
 
 
 def means_network(host: str) -> bool:
-    """Whether this is meant as a network, valid or not. Java writes a slash in front of single addresses."""
+    """True if the host has the form of a network, valid or not. Java writes a slash in front of single addresses."""
     return "/" in host[1:]
 
 
@@ -219,7 +219,7 @@ class AccessControlFilter:
     permission: Permission = Permission.ANY
 
     def matches(self, entry: AccessControlEntry) -> bool:
-        """True if the entry is one of those meant."""
+        """True if the entry matches this filter."""
         return (
             self.resource_type in (ResourceType.ANY, entry.resource_type)
             and self._matches_name(entry)

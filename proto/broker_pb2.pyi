@@ -391,7 +391,7 @@ class PartitionFetchResponse(_message.Message):
     last_stable_offset: _builtins.int
     log_start_offset: _builtins.int
     records: _builtins.bytes
-    """whole batches; the first may begin below fetch_offset"""
+    """complete batches; the first may begin below fetch_offset"""
     diverging_epoch_end_offset: _builtins.int
     """with last_fetched_epoch: -1 where the logs agree"""
     diverging_epoch: _builtins.int

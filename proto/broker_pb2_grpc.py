@@ -532,7 +532,7 @@ class BrokerServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def GiveUpDamaged(self, request, context):
-        """The leader makes empty offsets of the damaged records that no replica has whole.
+        """The leader makes empty offsets of the damaged records that no replica has intact.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -87,7 +87,7 @@ class BrokerStub:
     DeleteRecords: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DeleteRecordsRequest, _broker_pb2.DeleteRecordsResponse]
     """The leader moves the start of its logs forward, and waits until all live replicas have followed (KIP-107)."""
     GiveUpDamaged: _grpc.UnaryUnaryMultiCallable[_broker_pb2.GiveUpDamagedRequest, _broker_pb2.GiveUpDamagedResponse]
-    """The leader makes empty offsets of the damaged records that no replica has whole."""
+    """The leader makes empty offsets of the damaged records that no replica has intact."""
     ListSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]
     """Records that this broker has kept instead of deleting them."""
     ReadSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ReadSetAsideRequest, _broker_pb2.ReadSetAsideResponse]
@@ -186,7 +186,7 @@ class BrokerAsyncStub(BrokerStub):
     DeleteRecords: _aio.UnaryUnaryMultiCallable[_broker_pb2.DeleteRecordsRequest, _broker_pb2.DeleteRecordsResponse]  # type: ignore[assignment]
     """The leader moves the start of its logs forward, and waits until all live replicas have followed (KIP-107)."""
     GiveUpDamaged: _aio.UnaryUnaryMultiCallable[_broker_pb2.GiveUpDamagedRequest, _broker_pb2.GiveUpDamagedResponse]  # type: ignore[assignment]
-    """The leader makes empty offsets of the damaged records that no replica has whole."""
+    """The leader makes empty offsets of the damaged records that no replica has intact."""
     ListSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]  # type: ignore[assignment]
     """Records that this broker has kept instead of deleting them."""
     ReadSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ReadSetAsideRequest, _broker_pb2.ReadSetAsideResponse]  # type: ignore[assignment]
@@ -468,7 +468,7 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         request: _broker_pb2.GiveUpDamagedRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.GiveUpDamagedResponse, _abc.Awaitable[_broker_pb2.GiveUpDamagedResponse]]:
-        """The leader makes empty offsets of the damaged records that no replica has whole."""
+        """The leader makes empty offsets of the damaged records that no replica has intact."""
 
     @_abc_1.abstractmethod
     def ListSetAside(

@@ -1,4 +1,4 @@
-"""Which of the two builds runs: the compiled one, or pure Python (docs/reference/builds.md).
+"""Detects which build is running: the compiled one, or pure Python (docs/reference/builds.md).
 
 A build compiles either all modules that setup.py lists or none, so one of them tells. It is looked up but not imported:
 an import would load the whole compiled library, which `klamm --version` and `klamm --help` do not need.
@@ -18,4 +18,4 @@ IS_COMPILED: Final = _spec is not None and isinstance(_spec.loader, ExtensionFil
 BUILD: Final = "compiled" if IS_COMPILED else "pure"
 """The word for logs and metrics."""
 VERSION_LINE: Final = f"klamm {__version__} ({'compiled' if IS_COMPILED else 'pure Python'})"
-"""What `--version` prints."""
+"""The text that `--version` prints."""

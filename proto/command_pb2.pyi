@@ -490,7 +490,7 @@ class LogElection(_message.Message):
     partition_epoch: _builtins.int
     """another one makes this void"""
     has_complete_replica: _builtins.bool
-    """a replica that is presumed whole was among those compared"""
+    """a replica that is presumed complete was among those compared"""
     unclean: _builtins.bool
     """committed records may be lost: only if somebody has asked for that"""
     @_builtins.property
@@ -626,7 +626,7 @@ class RegisterBrokerCommand(_message.Message):
     previous_incarnation_alive: _builtins.bool
     """Set by the active controller, never by a broker: is the holder of this id alive by its session?"""
     killed_broker_epoch: _builtins.int
-    """The epoch of a process that was killed while the machine went on, so that its logs are whole; absent: not known."""
+    """The epoch of a process that was killed while the machine went on, so that its logs are complete; absent: not known."""
     keeps_last_copies: _builtins.bool
     """Refuse a new log folder if the previous one held the last copy of a partition. False if the operator has said that
     it is lost for good.
@@ -970,7 +970,7 @@ class FailedReplica(_message.Message):
     """
     even_if_last_copy: _builtins.bool
     offline: _builtins.bool
-    """Its log directory has failed or is missing, so it gives up the leadership even if no other replica can take it."""
+    """Its log directory has failed or is missing, so it resigns the leadership even if no other replica can take it."""
     def __init__(
         self,
         *,
@@ -1142,7 +1142,7 @@ class ConflictingReplica(_message.Message):
     leader_epoch: _builtins.int
     """of the leader that it stopped following; a newer one makes this void"""
     diverging_offset: _builtins.int
-    """The follower was asked to give up its records from this offset on. Absent: not for a divergence of the logs."""
+    """The follower was asked to truncate its records from this offset on. Absent: not for a divergence of the logs."""
     leader_high_watermark: _builtins.int
     """as in the response that the follower refused"""
     @_builtins.property
@@ -2011,7 +2011,7 @@ Global___IntactReplica: _TypeAlias = IntactReplica  # noqa: Y015
 
 @_typing.final
 class CompleteReassignmentsCommand(_message.Message):
-    """The sender is a target of these reassignments, and its logs are whole: the replicas that are to be removed may go.
+    """The sender is a target of these reassignments, and its logs are intact, so the old replicas can be removed.
     The answer is in the metadata.
     """
 

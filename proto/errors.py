@@ -732,7 +732,7 @@ class InvalidShareSessionEpochError(RetriableError, code=ErrorCode.INVALID_SHARE
 
 
 class FencedStateEpochError(KafkaError, code=ErrorCode.FENCED_STATE_EPOCH, status="ABORTED"):
-    """The state of the share group in this partition was loaded again, reset or deleted meanwhile."""
+    """The state of the share group in this partition was loaded again, reset or deleted since."""
 
 
 class ShareSessionLimitReachedError(

@@ -40,7 +40,7 @@ NODES_LISTENER: Final = "NODES"
 """Where a broker serves other brokers, if not at GRPC."""
 
 WORKERS_MAX: Final = 100
-"""Of one broker, itself included. The default ports of its listeners are this far apart."""
+"""The limit for one broker, itself included. The default ports of its listeners are this far apart."""
 WORKER_ID_STEP: Final = 1_000
 """The workers of broker 2 are the brokers 1002, 2002 and so on."""
 

@@ -8,7 +8,7 @@ Each version of a message is either classic or flexible (KIP-482), which decides
     null            a length of -1    0
     tagged fields   none              at the end of each structure
 
-`WireReader` trusts no length or count: it allocates nothing that the bytes received do not pay for, and whatever is
+`WireReader` trusts no length or count: it allocates memory only in proportion to the bytes received, and whatever is
 wrong with them raises `WireError`. Pure.
 """
 
@@ -29,7 +29,7 @@ ELEMENTS_MAX: Final = 100_000
 """The most array elements and tagged fields, all arrays together, that a reader takes unless told otherwise. An element
 of two bytes becomes a Python object of a hundred."""
 ELEMENTS_FOR_ANYBODY: Final = 10_000
-"""As many of them as a request may have whatever the rights of its client are."""
+"""The number of elements that any request may have, whatever the rights of its client."""
 STRING_BYTES_MAX: Final = 32_767
 """Flexible versions could express more, but Kafka takes no longer string in them either."""
 UVARINT_BYTES_MAX: Final = 5

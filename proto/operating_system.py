@@ -1,4 +1,4 @@
-"""Where operating systems differ. On Windows, clients run and servers do not."""
+"""Hides the differences between operating systems. On Windows, clients run and servers do not."""
 
 from __future__ import annotations
 

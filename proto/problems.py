@@ -1,4 +1,4 @@
-"""Which kinds of problems (problems.proto) make a cluster unhealthy, and what they are called outside."""
+"""The public names of the kinds of problems (problems.proto), and which kinds make a cluster unhealthy."""
 
 from __future__ import annotations
 

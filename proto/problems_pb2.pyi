@@ -43,7 +43,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     CONTROLLERS_BEHIND: _ProblemKind.ValueType  # 7
     """the controllers know less than a broker does"""
     FILE_DAMAGED: _ProblemKind.ValueType  # 8
-    """a file other than a segment is damaged, and is not mended yet"""
+    """a file other than a segment is damaged, and is not repaired yet"""
     LOG_FAILED: _ProblemKind.ValueType  # 9
     """a replica takes no records, because its disk has failed a write or a sync"""
     LOG_DIR_FAILED: _ProblemKind.ValueType  # 10
@@ -58,7 +58,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a broker cannot use settings that were changed while the cluster ran"""
     SET_ASIDE: _ProblemKind.ValueType  # 32
     """Notices: they last, and they are no fault.
-    records that a replica had to give up are kept in a folder of their own
+    records that a replica had to remove are kept in a folder of their own
     """
     SETTINGS_LOST: _ProblemKind.ValueType  # 33
     """a recovered topic deletes nothing until its settings are given again"""
@@ -69,7 +69,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
     """tombstones and markers are kept past their time, for a replica that is behind"""
     DEAD_LETTERS_WAIT: _ProblemKind.ValueType  # 57
-    """a share group keeps records that it has given up, because their dead letters cannot be written"""
+    """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
     OPEN_TO_CLIENTS: _ProblemKind.ValueType  # 61
     """other machines reach a listener at which clients need no login"""
     OPEN_TO_NODES: _ProblemKind.ValueType  # 62
@@ -87,7 +87,7 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     SET_ASIDE_DROPPED: _ProblemKind.ValueType  # 80
     """records that were set aside as a precaution have made room for newer ones"""
     RECORDS_GIVEN_UP: _ProblemKind.ValueType  # 96
-    """an operator has given up damaged offsets that no replica had"""
+    """an operator has discarded damaged offsets that no replica had"""
 
 class ProblemKind(_ProblemKind, metaclass=_ProblemKindEnumTypeWrapper):
     """A number belongs to one kind for good. A reader that does not know a kind takes it for a fault."""
@@ -110,7 +110,7 @@ CLOCK_OFF: ProblemKind.ValueType  # 6
 CONTROLLERS_BEHIND: ProblemKind.ValueType  # 7
 """the controllers know less than a broker does"""
 FILE_DAMAGED: ProblemKind.ValueType  # 8
-"""a file other than a segment is damaged, and is not mended yet"""
+"""a file other than a segment is damaged, and is not repaired yet"""
 LOG_FAILED: ProblemKind.ValueType  # 9
 """a replica takes no records, because its disk has failed a write or a sync"""
 LOG_DIR_FAILED: ProblemKind.ValueType  # 10
@@ -125,7 +125,7 @@ SETTINGS_REJECTED: ProblemKind.ValueType  # 29
 """a broker cannot use settings that were changed while the cluster ran"""
 SET_ASIDE: ProblemKind.ValueType  # 32
 """Notices: they last, and they are no fault.
-records that a replica had to give up are kept in a folder of their own
+records that a replica had to remove are kept in a folder of their own
 """
 SETTINGS_LOST: ProblemKind.ValueType  # 33
 """a recovered topic deletes nothing until its settings are given again"""
@@ -136,7 +136,7 @@ RECORDS_KEPT: ProblemKind.ValueType  # 50
 COMPACTION_WAITS: ProblemKind.ValueType  # 55
 """tombstones and markers are kept past their time, for a replica that is behind"""
 DEAD_LETTERS_WAIT: ProblemKind.ValueType  # 57
-"""a share group keeps records that it has given up, because their dead letters cannot be written"""
+"""a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
 OPEN_TO_CLIENTS: ProblemKind.ValueType  # 61
 """other machines reach a listener at which clients need no login"""
 OPEN_TO_NODES: ProblemKind.ValueType  # 62
@@ -154,7 +154,7 @@ BEST_LOG_ELECTED: ProblemKind.ValueType  # 67
 SET_ASIDE_DROPPED: ProblemKind.ValueType  # 80
 """records that were set aside as a precaution have made room for newer ones"""
 RECORDS_GIVEN_UP: ProblemKind.ValueType  # 96
-"""an operator has given up damaged offsets that no replica had"""
+"""an operator has discarded damaged offsets that no replica had"""
 Global___ProblemKind: _TypeAlias = ProblemKind  # noqa: Y015
 
 @_typing.final

@@ -52,9 +52,9 @@ class _OutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Outcome.Value
     ACCEPT: _Outcome.ValueType  # 1
     """the job is done"""
     RELEASE: _Outcome.ValueType  # 2
-    """it is to be tried again"""
+    """it is delivered again"""
     REJECT: _Outcome.ValueType  # 3
-    """it is given up, and becomes a dead letter"""
+    """it is archived, and becomes a dead letter"""
     RENEW: _Outcome.ValueType  # 4
     """its lock begins again"""
     RETURN: _Outcome.ValueType  # 5
@@ -66,9 +66,9 @@ OUTCOME_UNSPECIFIED: Outcome.ValueType  # 0
 ACCEPT: Outcome.ValueType  # 1
 """the job is done"""
 RELEASE: Outcome.ValueType  # 2
-"""it is to be tried again"""
+"""it is delivered again"""
 REJECT: Outcome.ValueType  # 3
-"""it is given up, and becomes a dead letter"""
+"""it is archived, and becomes a dead letter"""
 RENEW: Outcome.ValueType  # 4
 """its lock begins again"""
 RETURN: Outcome.ValueType  # 5

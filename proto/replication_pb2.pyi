@@ -67,13 +67,13 @@ class ReplicaPosition(_message.Message):
     throttled: _builtins.bool
     """no records for now, unless this replica is in sync; another position will follow"""
     wants_log_start: _builtins.bool
-    """with `remove`: its disk is full, and it is to be sent the log start alone, once"""
+    """with `remove`: its disk is full, and it must be sent only the log start, once"""
     clean_below: _builtins.int
     """its log has nothing that a tombstone or an abort marker below this removes (rule 41)"""
     is_recopying: _builtins.bool
     """it wants no records, and does not count as in sync: its log must be emptied first"""
     has_lost_start: _builtins.bool
-    """nothing explains log_start_offset; it is to be answered if the leader's is lower"""
+    """nothing explains log_start_offset; it must be answered if the leader's is lower"""
     def __init__(
         self,
         *,
@@ -190,7 +190,7 @@ class ReplicaPartitionData(_message.Message):
     high_watermark: _builtins.int
     log_start_offset: _builtins.int
     records: _builtins.bytes
-    """whole batches from the fetch_offset of the position answered"""
+    """complete batches from the fetch_offset of the position answered"""
     fetch_offset: _builtins.int
     """of the position answered"""
     offset_gaps: _builtins.bool

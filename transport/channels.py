@@ -9,7 +9,7 @@
 
     broker_server, node_server, controller_server; open_port for clients, open_node_port for nodes
 
-What the kinds share is said once; where they differ, the comment says why.
+Shared options are defined once. Where the kinds differ, a comment explains why.
 """
 
 from __future__ import annotations
@@ -195,7 +195,7 @@ def _expecting(name: str | None, options: Options) -> Options:
 
 
 def broker_server(*interceptors: grpc.aio.ServerInterceptor, connections_max: int | None = None) -> grpc.aio.Server:
-    """For what a broker serves to clients. It closes further connections at once, as all servers here do."""
+    """Returns a broker's server for clients. It closes further connections at once, as all servers here do."""
     limits = (("grpc.max_concurrent_streams", _CLIENT_STREAMS_MAX), ("grpc.max_metadata_size", METADATA_BYTES_MAX))
     return grpc.aio.server(
         interceptors=interceptors,
@@ -210,7 +210,7 @@ def _limit(connections_max: int | None) -> Options:
 
 
 def node_server(network: NodeNetwork = TCP, *, connections_max: int | None = None) -> grpc.aio.Server:
-    """For what a broker serves to other brokers alone."""
+    """Returns a broker's server for other brokers."""
     return _node_server(network, NodeRole.BROKER, (*_BROKER_SERVER, *_limit(connections_max)))
 
 
@@ -266,7 +266,7 @@ def open_node_port(
 
 
 def address_of(host: str, port: int) -> str:
-    """As gRPC takes it: IPv6 addresses need brackets."""
+    """Formats an address for gRPC. IPv6 addresses need brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 

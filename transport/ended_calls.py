@@ -38,7 +38,8 @@ def _forget_variables(error: BaseException, _: object) -> None:
 
 
 def read(requests: AsyncIterator[Any]) -> aclosing[Any]:
-    """For a stream that may be read only in part. Without this, gRPC keeps the last request, as in `end_call`."""
+    """Use this for a stream that may be read only in part. Without this, gRPC keeps the last request, as in `end_call`.
+    """
     return aclosing(cast(Any, aiter(requests)))
 
 

@@ -89,5 +89,5 @@ def _with_each(do: Callable[[socket.socket], None], families: Collection[int] = 
             with socket.socket(fileno=os.dup(descriptor)) as found:  # closes only the duplicate
                 if sys.platform != "win32" and found.family in (families or (socket.AF_UNIX,)):
                     do(found)
-        except OSError:  # another thread has closed it meanwhile, or it is not connected
+        except OSError:  # another thread has just closed it, or it is not connected
             continue

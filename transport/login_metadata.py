@@ -1,4 +1,4 @@
-"""What a client says in the call `Login`. It is in the call's metadata, not in its request.
+"""Encodes a client's login message, which travels in the metadata of the call `Login` and not in its request.
 
 gRPC has one limit for the requests of all calls, and takes a request into memory before anybody can look at it. So
 attackers could fill a broker's memory with large requests, or keep it waiting for one. Metadata has a small limit of
@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Any, Final, NamedTuple, Self
 
 METADATA_BYTES_MAX: Final = 32 * 1024
-"""Of one call. Tokens of identity providers have some kilobytes."""
+"""The limit for one call. Tokens of identity providers have some kilobytes."""
 _MECHANISM: Final = "klamm-sasl-mechanism"
 _AUTH_BYTES: Final = "klamm-sasl-bin"
 _EXCHANGE_ID: Final = "klamm-sasl-exchange"
@@ -35,7 +35,7 @@ class LoginMessage(NamedTuple):
 
     @classmethod
     def read(cls, metadata: Iterable[tuple[str, str | bytes]]) -> Self:
-        """What is missing is empty."""
+        """Missing fields are empty."""
         found = dict(metadata)
         auth_bytes = found.get(_AUTH_BYTES)
         return cls(

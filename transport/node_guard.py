@@ -1,4 +1,4 @@
-"""Lets a node's servers carry out only what the caller's certificate is good for. `node_identity.py` has the rules."""
+"""Rejects calls between nodes that the caller's certificate does not permit. `node_identity.py` has the rules."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class NodeGuard(grpc.aio.ServerInterceptor):
-    """For a server whose clients must prove that they are nodes."""
+    """Use it on a server whose clients must prove that they are nodes."""
 
     def __init__(self, cluster: str, protection: NodeProtection | None = None) -> None:
         """`cluster` is the name in this node's own certificate. With `protection`, that decides who is a node."""
@@ -116,7 +116,7 @@ class _Admitted:
 
 
 class _CheckedContext:
-    """For methods that read messages from the context."""
+    """Wraps the context for methods that read their messages from it."""
 
     def __init__(self, context: Context, admitted: _Admitted) -> None:
         self._context = context

@@ -1,4 +1,4 @@
-"""Which node a certificate names, and which calls between nodes it is good for. Pure.
+"""Reads a node's identity from its certificate, and defines which calls between nodes it permits. Pure.
 
 A certificate names its node by a URI such as `klamm://orders/broker/3`, in its subject alternative names. A node that
 is broker and controller has two of them. `RULES` lists every call that nodes serve to each other: who may make it, and
@@ -64,7 +64,7 @@ def own_name(uris: Iterable[str], role: NodeRole, node_id: int) -> NodeName:
 
 
 class Rule(NamedTuple):
-    """Who may make a call."""
+    """The callers that may make a call."""
 
     roles: frozenset[NodeRole]
     """The caller must have one of them. Empty: whoever has a certificate that this node trusts."""
@@ -137,7 +137,7 @@ def _sender_id(message: Any) -> int | None:
 
 HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
 """Load balancers and monitoring ask for it, and are neither nodes nor users. `Watch` is not for them: attackers could
-keep so many of these calls open that there is no room for others."""
+use up all call slots with it."""
 
 _BROKER: Final = frozenset({NodeRole.BROKER})
 _CONTROLLER: Final = frozenset({NodeRole.CONTROLLER})

@@ -71,7 +71,7 @@ class NodeNetwork:
         return "whoever reaches"
 
     def target(self, address: str) -> str:
-        """What gRPC connects to, or listens on, for the node at host:port."""
+        """Returns the gRPC address to connect to, or to listen on, for the node at host:port."""
         if self.socket_dir is None:
             return address
         return f"unix:{self.socket_path(int(address.rpartition(':')[2]))}"

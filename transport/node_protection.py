@@ -4,11 +4,11 @@
     SASL_SSL        the same, and each call has a token that is derived from the node's user and password.
     SASL_PLAINTEXT  TLS with a key that each process makes for itself, and a token that is good for this key alone.
 
-As in Kafka, this tells nodes from strangers, but not one node from another. That takes `node_identity.py`.
+As in Kafka, this keeps outsiders away, but does not tell one node from another. For that, see `node_identity.py`.
 
 With SASL_PLAINTEXT, a caller takes any certificate, so as in Kafka it does not know who answers. But the token that a
 false server gets is bound to that server's certificate (as in RFC 5929), and no node accepts it. A key that is derived
-from the password would prove more, and would let everybody who connects take a certificate home and guess there.
+from the password would prove more, and would let anyone who connects guess the password offline.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _DAY_S: Final = 86_400
 
 
 class CallerSide(NamedTuple):
-    """What a channel to one server is opened with."""
+    """The settings for opening a channel to one server."""
 
     stores: TlsStores
     token: str | None = None
@@ -43,7 +43,7 @@ class CallerSide(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class NodeProtection:
-    """For the calls to brokers, or for those to controllers. It has both sides: what to show, and what to accept."""
+    """The protection of calls to brokers or to controllers: the credentials to present, and those to accept."""
 
     certificates: Certificates
     requires_certificate: bool = False
@@ -55,7 +55,7 @@ class NodeProtection:
     ignores_numbers: bool = False  # True: `is_node` also takes a subject that differs from this node's in numbers
 
     def caller_side(self, address: str, stores: TlsStores) -> CallerSide:
-        """For the node at this address. `stores` are those of `certificates`."""
+        """Returns the settings for the node at this address. `stores` are those of `certificates`."""
         server = None if self.servers is None else self.servers.of(address)
         if not self.is_anonymous:
             return CallerSide(stores, self.token, None if server is None else server.name)
@@ -77,13 +77,16 @@ class NodeProtection:
 
 
 def login_token(user: str, password: str) -> str:
-    """What a node shows in place of its password, which is also good at listeners for clients."""
+    """Returns the token that a node presents. It never sends its password, which also works at listeners for clients.
+    """
     salt = b"klamm node\0" + user.encode()
     return hashlib.pbkdf2_hmac("sha256", password.encode(), salt, _TOKEN_ITERATIONS).hex()
 
 
 def without_authority(tokens: tuple[str, ...]) -> NodeProtection:
-    """For nodes that have passwords and no certificates. `tokens` are those of `login_token`, this node's first."""
+    """Protection for nodes that have passwords and no certificates. `tokens` are those of `login_token`, this node's
+    first.
+    """
     from .tls.server_identities import ServerIdentities
 
     accepted = tuple(_bound(token, _own_certificate()) for token in tokens)
@@ -99,7 +102,7 @@ def _bound(token: str, certificate: bytes) -> str:
 
 @cache
 def _own_key() -> Certificates:
-    """Made anew by each process. It is valid from 1970 on, so that no clock matters."""
+    """Each process makes its own. It is valid from 1970 on, so that no clock matters."""
     from .tls.authority import CertificateAuthority
 
     authority = CertificateAuthority.create("Anybody", _DAY_S, days=2 * _CENTURY_DAYS)

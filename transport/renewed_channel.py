@@ -29,7 +29,7 @@ _LOG_INTERVAL_S: Final = 60.0
 _SIGNS: Final = ("handshake", "verification", "socket closed")
 """In gRPC's words for a connection that failed because of certificates. A server that refuses one just closes."""
 _GIVEN_UP: Final = "endpoint closing"
-"""gRPC's words for a handshake that it has ended itself, as happens when the server stops meanwhile."""
+"""gRPC's words for a handshake that it has ended itself, as happens when the server stops during it."""
 
 Open = Callable[[TlsStores], grpc.aio.Channel]
 
@@ -162,7 +162,7 @@ class RenewedChannel(grpc.aio.Channel):
 
 
 class _Method:
-    """What a stub calls."""
+    """The callable that a stub invokes."""
 
     def __init__(self, owner: RenewedChannel, kind: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> None:
         self._owner = owner

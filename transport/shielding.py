@@ -1,4 +1,4 @@
-"""Waits for work that must go on if the one who waits is cancelled.
+"""Waits for work that must continue even if the waiting task is cancelled.
 
 `asyncio.shield` does that, too. But since Python 3.14 it logs a stack trace if the work fails after its caller was
 cancelled, even if others handle the error. Here, such errors are usual: a search for a broker finds none.

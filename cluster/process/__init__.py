@@ -1,1 +1,1 @@
-"""What every server process needs: start and stop, clock, file system, configuration file, log lines."""
+"""Shared parts of every server process: start and stop, clock, file system and logging."""

@@ -1,4 +1,4 @@
-"""The seam between a server and its disk: plain calls on integer descriptors, so that a test can put a faulty disk
+"""The interface between a server and its disk: plain calls on integer descriptors, so that a test can put a faulty disk
 below.
 
 Logs and metadata touch files only through this module. Paths are strings: at ten thousand partitions pathlib shows in a
@@ -47,7 +47,7 @@ class DiskSpace(NamedTuple):
 
 
 class FileSystem(Protocol):
-    """What a server needs of a disk. Every call raises OSError as the system does."""
+    """The file operations that a server uses. Every call raises OSError as the system does."""
 
     def open(self, path: str, *, create: bool = False, read_only: bool = False) -> int:
         """Returns a descriptor for reading and writing, or for reading alone. `create` creates a missing file."""

@@ -1,4 +1,4 @@
-"""Tells whose data a folder holds, from what can be read in it. Nothing is changed.
+"""Finds out whose data a folder holds, without changing anything in it.
 
 Klamm's logs have Kafka's file names and formats. If Klamm took the folder of an Apache Kafka for its own, it would
 recover, compact and delete Kafka's logs. Therefore Klamm marks its folders, and a node uses only a folder with its
@@ -32,7 +32,7 @@ _NAMES_SHOWN: Final = 3
 
 
 class Files(Protocol):
-    """What is needed of a disk."""
+    """The two read operations that this module uses."""
 
     def read(self, path: str) -> bytes | None:
         """Returns the whole file, or None if there is none."""

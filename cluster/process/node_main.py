@@ -18,7 +18,8 @@ import os
 import platform
 import signal
 import sys
-from collections.abc import Callable, Coroutine
+from collections import Counter
+from collections.abc import Callable, Coroutine, Iterable
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
@@ -34,7 +35,6 @@ from .log_format import log_to_stderr, report_to_starter
 from .monitoring.config import MonitoringConfig
 from .monitoring.http_listener import Monitored
 from .monitoring.monitor import Monitor
-from .task_census import log_census
 
 logger = logging.getLogger(__name__)
 
@@ -45,10 +45,11 @@ _LOOK_SECONDS: Final = 0.05
 _TASK_OF_A_CALL: Final = "_schedule_rpc_coro"
 _CALLS_END_S_MAX: Final = 1.0
 _VERSION_FIELDS: Final = f"version={__version__} build={BUILD}"
+KINDS_MAX: Final = 20
 
 
 class Node(Monitored, Protocol):
-    """What a process runs on its event loop."""
+    """The broker, controller or combined node that a process runs on its event loop."""
 
     async def start_or_stop(self) -> object | None:
         """Returns the addresses where it serves, whose text goes into the READY line; None if it was told to stop
@@ -66,7 +67,7 @@ class Node(Monitored, Protocol):
 
     @property
     def failure(self) -> Exception | None:
-        """What ended the node's work, or happened while it stopped."""
+        """The error that stopped the node, or that occurred while it was stopping."""
 
     @property
     def left_logs_open(self) -> bool:
@@ -88,7 +89,7 @@ class NodeConfig(Protocol):
 
     @property
     def remarks(self) -> tuple[str, ...]:
-        """What the log should say about the configuration file, a line each."""
+        """The lines to log about the configuration file."""
 
 
 Config = TypeVar("Config", bound=NodeConfig)
@@ -214,3 +215,23 @@ def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
     except ImportError:
         return None
     return uvloop.Loop
+
+
+def log_census() -> None:
+    """Logs how many tasks and objects the node holds, on SIGUSR1. Compare two such lines to find a leak."""
+    kinds = [getattr(task.get_coro(), "__qualname__", "?") for task in asyncio.all_tasks()]
+    logger.info("census %s", census(kinds, sys.getallocatedblocks()))
+
+
+def census(kinds: Iterable[str], allocated_blocks: int) -> str:
+    """`tasks=3 blocks=81234 kinds=Fetcher.run:2,serve:1`: the most frequent kinds first, the rest counted together.
+
+    `kinds` has the qualified name of each task's coroutine; `allocated_blocks` comes from `sys.getallocatedblocks`.
+    """
+    counted = Counter(kinds)
+    shown = sorted(counted.items(), key=lambda each: (-each[1], each[0]))
+    words = [f"{kind}:{count}" for kind, count in shown[:KINDS_MAX]]
+    rest = sum(count for _, count in shown[KINDS_MAX:])
+    if rest:
+        words.append(f"others:{rest}")
+    return f"tasks={counted.total()} blocks={allocated_blocks} kinds={','.join(words)}"

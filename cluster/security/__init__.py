@@ -1,1 +1,1 @@
-"""Who may do what, as all nodes see it: rules of access, SCRAM credentials and quotas. Pure: no clock, no socket."""
+"""The ACLs, SCRAM credentials and quotas that all nodes share. Pure: no clock, no socket."""

@@ -30,7 +30,9 @@ _INCLUDED: Final = {
     ),
     Operation.DESCRIBE_CONFIGS: frozenset({Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS, Operation.ALL}),
 }
-"""Who is allowed one of the operations on the right may also do the one on the left. Denials include nothing."""
+"""A principal that is allowed one of the operations on the right may also do the one on the left. Denials include
+nothing.
+"""
 
 
 class _Index:

@@ -20,7 +20,7 @@ QUIET_MS: Final = 10_000
 LINES_MAX: Final = 1_000
 """Denials that are logged in this time. The others are counted."""
 _TEXT_LENGTH_MAX: Final = 249
-"""Of a topic, which is the longest name that can exist."""
+"""The maximum length of a topic name, which is the longest name that can exist."""
 _MAY_BE_SECRET: Final = re.compile(r"password|secret|jaas|credential|token|key", re.IGNORECASE)
 
 

@@ -59,7 +59,7 @@ class Authorization:
 
     @property
     def remarks(self) -> tuple[str, ...]:
-        """What the log should say about these settings."""
+        """The lines to log about these settings."""
         if self.enabled or not self.super_users:
             return ()
         return (

@@ -1,6 +1,6 @@
-"""Whether the client for whom a broker submits a command may have it carried out.
+"""Checks that a client has the rights for a command that a broker submits on its behalf.
 
-The broker asks first, and then the active controller, which has the newest rules of access: a right that was taken away
+The broker asks first, and then the active controller, which has the newest ACLs: a right that was taken away
 a moment ago is gone. A command without a principal is the broker's own.
 """
 
@@ -47,7 +47,7 @@ class MissingRight(NamedTuple):
 
     @property
     def message(self) -> str:
-        """For the client. It names no topic: the client may know the id of one that it may not see."""
+        """The message for the client. It names no topic: the client may know the id of one that it may not see."""
         if self.question.resource_type is not ResourceType.CLUSTER:
             return self.error.message
         return f"{self.error.message}; that takes {self.question.operation.label} on the cluster"
@@ -73,7 +73,7 @@ def missing_right(command: Command, image: MetadataImage, authorization: Authori
 
 
 def _rights(command: Command, kind: str, image: MetadataImage) -> Iterator[_Right]:
-    """What the command needs, one after another. A broker's own commands are never sent for a client."""
+    """Yields the rights that the command needs. A broker's own commands are never sent for a client."""
     topic = ResourceType.TOPIC
     if kind == "create_topics":
         for created in command.create_topics.topics:

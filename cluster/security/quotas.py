@@ -23,11 +23,11 @@ CONTROLLER_MUTATION_RATE: Final = "controller_mutation_rate"
 CONNECTION_CREATION_RATE: Final = "connection_creation_rate"
 
 CLIENT_QUOTAS: Final = frozenset({PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE})
-WHOLE_QUOTAS: Final = frozenset({PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, CONNECTION_CREATION_RATE})
-"""Those that cannot have a fraction."""
+INTEGER_QUOTAS: Final = frozenset({PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, CONNECTION_CREATION_RATE})
+"""The quotas whose values must be integers."""
 
 QuotaEntity = tuple[tuple[str, str | None], ...]
-"""Whom a quota is for: (type, name) sorted by type. The name None is the default of its type."""
+"""The clients that a quota applies to: (type, name) sorted by type. The name None is the default of its type."""
 Quotas = Mapping[QuotaEntity, Mapping[str, float]]
 """All quotas of a cluster. No inner mapping is empty."""
 

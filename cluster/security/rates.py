@@ -1,4 +1,4 @@
-"""How much of something was used lately, measured as Apache Kafka does for its quotas (KIP-13, KIP-219, KIP-599). Pure.
+"""Measures recent usage in the same way as Apache Kafka does for its quotas (KIP-13, KIP-219, KIP-599). Pure.
 
 Times are monotonic, in milliseconds.
 """
@@ -73,7 +73,7 @@ class SampledRate:
 
 
 class TokenBucket:
-    """Allows a burst, and after it a rate. What is asked for is given as a whole while anything is left."""
+    """Allows a burst, and after it a rate. A request is granted in full as long as any tokens are left."""
 
     __slots__ = ("_at_ms", "_tokens")
 

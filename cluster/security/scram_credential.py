@@ -1,4 +1,4 @@
-"""What the metadata keep of a user's password: enough to check it by SCRAM, and no more (RFC 5802, KIP-84).
+"""A stored SCRAM credential, which is enough to check a user's password but does not reveal it (RFC 5802, KIP-84).
 
 salted password = PBKDF2(password, salt, iterations)
 client key      = HMAC(salted password, "Client Key");  stored key = H(client key)
@@ -28,7 +28,7 @@ class ScramMechanism(IntEnum):
 
     @property
     def sasl_name(self) -> str:
-        """As clients name it: SCRAM-SHA-256."""
+        """The name that clients use, such as SCRAM-SHA-256."""
         return self.name.replace("_", "-")
 
     @property

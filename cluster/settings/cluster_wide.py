@@ -28,7 +28,7 @@ def _documentation(name: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ClusterWideConfig:
-    """Those that any node's file may have."""
+    """The cluster-wide settings that any node's file may have."""
 
     num_partitions: int | None = setting(
         "num.partitions",
@@ -50,7 +50,7 @@ class ClusterWideConfig:
 
 @dataclass(frozen=True, slots=True)
 class ControllersClusterWideConfig(ClusterWideConfig):
-    """Those of a controller's file. In Kafka, too, no broker's file can allow unclean elections."""
+    """The cluster-wide settings of a controller's file. In Kafka, too, no broker's file can allow unclean elections."""
 
     unclean_leader_election: bool = setting(
         "unclean.leader.election.enable", False, parse_bool, _documentation("unclean.leader.election.enable")

@@ -149,6 +149,6 @@ streams.task.offset.interval.ms
 """
 
 KAFKA_BROKER_SETTINGS: Final = frozenset(_OF_BROKERS.split())
-"""Those of a `server.properties`, which Kafka defines once for brokers and controllers."""
+"""The settings of a `server.properties`, which Kafka defines once for brokers and controllers."""
 KAFKA_TOPIC_SETTINGS: Final = frozenset(_OF_TOPICS.split())
 KAFKA_GROUP_SETTINGS: Final = frozenset(_OF_GROUPS.split())

@@ -219,7 +219,7 @@ def _complete(
     host, port = listeners[name]
     if host:
         return
-    # For Kafka this means every interface. Here that takes a word: an advertised address that others can use.
+    # In Kafka this means every interface. Klamm also needs an advertised address that others can use.
     advertised_host, _ = advertised.get(name, ("", ""))
     host = "0.0.0.0" if advertised_host and not _LOOPBACK.fullmatch(advertised_host) else LOOPBACK_HOST
     listeners[name] = (host, port)

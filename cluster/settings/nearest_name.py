@@ -1,4 +1,4 @@
-"""Finds the setting that a misspelt key was meant to be."""
+"""Suggests the right name for a misspelt setting."""
 
 from __future__ import annotations
 

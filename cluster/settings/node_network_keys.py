@@ -118,7 +118,7 @@ def network_with_certificates(
 
 
 def open_network_remarks(network: NodeNetwork, role: NodeRole, listen: Address) -> tuple[str, ...]:
-    """What a node's log should say if others could pose as nodes where this role listens for them."""
+    """The warning to log if others could pose as nodes where this role listens for them."""
     impostors = None if listen.is_loopback else network.impostors(role)
     if impostors is None:
         return ()

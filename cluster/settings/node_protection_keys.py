@@ -47,7 +47,7 @@ COPIED_KEYS: Final = tuple(name for name in _DEFINITION.keys if name.startswith(
 
 
 def prefix_of(role: NodeRole) -> str:
-    """What the settings for the calls to this role begin with."""
+    """The prefix of the settings for calls to this role."""
     return f"{NODE_LISTENER_PREFIX}{role}."
 
 
@@ -97,7 +97,7 @@ def _protection(values: ConfigValues, authorization: Authorization) -> NodeProte
 
 
 def _tokens(jaas: str, authorization: Authorization) -> tuple[str, ...]:
-    """That of this node, and then those of the super users whose passwords it knows."""
+    """This node's own comes first, and then those of the super users whose passwords it knows."""
     modules = parse_modules(jaas)
     own = [(each.options.get("username", ""), each.options.get("password", "")) for each in modules]
     if not own or not all(own[0]):

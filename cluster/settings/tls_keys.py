@@ -85,7 +85,7 @@ def _checked_rules(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class PrincipalConfig:
-    """Who the owner of a certificate is."""
+    """Maps a certificate to the name of its owner."""
 
     rules: tuple[PrincipalRule, ...] = setting(
         "ssl.principal.mapping.rules",

@@ -1,4 +1,4 @@
-"""Decides about the keys of a file that the node does not declare: none of them is dropped in silence.
+"""Decides about the keys of a file that the node does not declare: none of them is dropped silently.
 
     a setting of Kafka that Klamm lacks      ignored or refused, as `unsupported.py` says
     a setting of the other role              ignored: people give the same file to brokers and controllers

@@ -1,4 +1,4 @@
-"""What becomes of the settings of Apache Kafka that no class of Klamm declares.
+"""Decides how to treat the settings of Apache Kafka that Klamm does not implement.
 
 A setting that only tunes Kafka, or belongs to something that Klamm does without, is ignored, and the log says so. One
 whose loss would weaken safety or security is refused, with what to do. A declared key always takes precedence over
@@ -133,7 +133,7 @@ UNSUPPORTED: Final[dict[str, Ignored | Refused]] = {
 
 
 def unsupported(name: str) -> Ignored | Refused | None:
-    """What becomes of a setting that the node does not declare. None if these tables do not have it."""
+    """Returns how to treat a setting that the node does not declare. None if these tables do not have it."""
     beginnings = (name[: at + 1] for at, character in enumerate(name) if character == ".")
     return next((UNSUPPORTED[each] for each in (name, *beginnings) if each in UNSUPPORTED), None)
 

@@ -143,11 +143,11 @@ class PartitionChange:
     new_leader_epoch: bool = False  # also if the leader stays
     uncompared_replicas: tuple[BrokerId, ...] | None = None
     conflicting_replicas: tuple[BrokerId, ...] | None = None
-    disproves_completeness: bool = False  # a replica that was presumed whole has turned out not to be
+    disproves_completeness: bool = False  # a replica that was presumed complete has turned out not to be
     deposes: bool = False  # with an empty `isr`: nobody is elected before the logs are compared
     comparison: command_pb2.LogElection | None = None  # what `isr` comes from
     imposed_leader: BrokerId | None = None  # the result of an unclean election that somebody has asked for
-    has_intact_target: bool = False  # a target of the reassignment has said that its log is whole
+    has_intact_target: bool = False  # a target of the reassignment has reported that its log is intact
 
     def build(self) -> PartitionImage | None:
         """Returns the partition after the change, with its new epochs; None if nothing changes."""
@@ -356,7 +356,7 @@ class _Target:
     evidence: ElectionEvidence = NO_EVIDENCE
 
     def impose(self, leader: BrokerId) -> None:
-        """Elects a leader uncleanly: whatever its log lacks is given up."""
+        """Elects a leader uncleanly: records that its log lacks are lost."""
         self.leader = leader
         self.is_unclean = True
         self.eligible_leader_replicas = ()
@@ -548,7 +548,7 @@ class _Elector:
         return changed or self._elect_unseen(change) or ItemError.of(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)
 
     def _elect_unseen(self, change: PartitionChange) -> PartitionImage | None:
-        """Without a description of the logs, a member of the ELR is the best guess, and gives up nothing."""
+        """Without a description of the logs, a member of the ELR is the best guess, and loses no records."""
         partition = change.partition
         active = [replica for replica in partition.replicas if replica in self._live.active]
         leader = next((replica for replica in active if replica in partition.eligible_leader_replicas), None)

@@ -1,4 +1,4 @@
-"""Keeps the settings of the whole cluster that nodes have in their files (cluster/settings/cluster_wide.py).
+"""Stores the cluster-wide settings that nodes have in their files (cluster/settings/cluster_wide.py).
 
 The metadata have those of each registered broker, those of the active controller, and the combination that is in force.
 A change of that affects partitions in the same way as one of the dynamic default.

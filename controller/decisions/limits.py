@@ -14,7 +14,7 @@ ENTRIES_PER_COMMAND_MAX: Final = identifiers.ENTRIES_PER_COMMAND_MAX
 BROKERS_MAX: Final = 1_000
 ENDPOINTS_PER_BROKER_MAX: Final = 16
 NAME_LENGTH_MAX: Final = 255
-"""For hosts, racks and listener names."""
+"""The limit for hosts, racks and listener names."""
 
 RESPONSES_MAX: Final = 10_000
 """Remembered responses, for commands that are sent again."""

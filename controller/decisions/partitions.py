@@ -102,8 +102,9 @@ class _Growth:
         return None
 
     def _replication_factor(self, topic: TopicImage) -> int:
-        """That of the first partition. During its reassignment, the larger of the old and the new one: it may still be
-        cancelled, and nothing gives more replicas to the new partitions afterwards."""
+        """Returns that of the first partition. During its reassignment, this is the larger of the old and the new one:
+        it may still be cancelled, and nothing gives more replicas to the new partitions afterwards.
+        """
         first = topic.partitions[0]
         return max(first.replication_factor, len(first.target_replicas))
 

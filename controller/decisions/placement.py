@@ -17,12 +17,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from ...cluster.image import MetadataImage, PartitionImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from .result import ItemError
-from .seeded_random import SeededRandom
+
+_MASK: Final = 2**64 - 1
 
 
 @dataclass(slots=True)
@@ -159,3 +161,27 @@ def _preferred_leaders(image: MetadataImage) -> dict[BrokerId, int]:
             leader = partition.replicas[0]
             counts[leader] = counts.get(leader, 0) + 1
     return counts
+
+
+class SeededRandom:
+    """Random numbers that are the same on every controller (SplitMix64). They are not fit for secrets.
+
+    Python's own generator cannot be used, because the result of its `shuffle` may change between versions of Python.
+    """
+
+    def __init__(self, seed: int) -> None:
+        self._state = seed & _MASK
+
+    def next_number(self) -> int:
+        """0 to 2**64 - 1."""
+        self._state = (self._state + 0x9E3779B97F4A7C15) & _MASK
+        mixed = self._state
+        mixed = ((mixed ^ (mixed >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
+        mixed = ((mixed ^ (mixed >> 27)) * 0x94D049BB133111EB) & _MASK
+        return mixed ^ (mixed >> 31)
+
+    def shuffle(self, items: list[int]) -> None:
+        """Shuffles the items in place (Fisher and Yates)."""
+        for last in range(len(items) - 1, 0, -1):
+            other = self.next_number() % (last + 1)
+            items[last], items[other] = items[other], items[last]

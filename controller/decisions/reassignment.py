@@ -10,7 +10,7 @@ during a reassignment changes the target. A replica that was being added and is 
 removed until the new target is in sync, because it may hold the only copy.
 
 A replica in sync may be damaged, though. So a reassignment that removes replicas also waits until a target replica says
-that its log is whole (rule 39, broker/replication/repair/move_checks.py). A cancellation does not wait: it is refused
+that its log is intact (rule 39, broker/replication/repair/move_checks.py). A cancellation does not wait: it is refused
 if damage is known, and the replicas that it removes set their logs aside.
 """
 
@@ -58,7 +58,7 @@ def decide_alter_partition_reassignments(
 def decide_complete_reassignments(
     image: MetadataImage, command: command_pb2.CompleteReassignmentsCommand
 ) -> ControllerResult:
-    """Completes the reassignments that have only waited for a whole target. The metadata tell the sender."""
+    """Completes the reassignments that were only waiting for an intact target. The result is in the metadata."""
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)

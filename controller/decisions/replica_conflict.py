@@ -6,7 +6,8 @@
     it has, and nothing says that those are           the follower may truncate them
 
 A conflict that stands deposes nobody again. The records of a replica that was not compared count as committed if no
-replica was presumed whole, or if they disprove that presumption: the replica in question had appended them as leader.
+replica was presumed complete, or if they disprove that presumption: the replica in question had appended them as
+leader.
 """
 
 from __future__ import annotations

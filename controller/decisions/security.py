@@ -1,6 +1,6 @@
-"""Rules of access (KIP-11), SCRAM users (KIP-554) and quotas (KIP-546).
+"""Changes ACLs (KIP-11), SCRAM users (KIP-554) and quotas (KIP-546).
 
-Each entry of a command is decided by itself, as in Apache Kafka: one that is refused does not hold up the others.
+Each entry of a command is decided separately, as in Apache Kafka: one that is refused does not affect the others.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from ...cluster.security.quotas import (
     CLIENT_ID,
     CLIENT_QUOTAS,
     CONNECTION_CREATION_RATE,
+    INTEGER_QUOTAS,
     IP,
     USER,
-    WHOLE_QUOTAS,
     QuotaEntity,
     entity_of,
     entity_parts,
@@ -119,7 +119,7 @@ def _problem(entry: AccessControlEntry) -> str | None:
 
 
 def decide_delete_acls(image: MetadataImage, command: command_pb2.DeleteAclsCommand) -> ControllerResult:
-    """Removes what the filters mean. An entry that two filters mean is in both answers, as in Apache Kafka."""
+    """Removes the entries that match the filters. An entry that matches two is in both results, as in Apache Kafka."""
     refusal = _refusal(len(command.filters))
     if refusal is not None:
         return refusal
@@ -289,7 +289,7 @@ def _quotas_problem(entity: QuotaEntity, quotas: Iterable[security_pb2.ClientQuo
             continue
         if not (quota.value > 0 and math.isfinite(quota.value)):
             return f"{quota.key} must be greater than 0"
-        if quota.key in WHOLE_QUOTAS and quota.value % 1 > 1e-6:
+        if quota.key in INTEGER_QUOTAS and quota.value % 1 > 1e-6:
             return f"{quota.key} must be a whole number"
     return None
 

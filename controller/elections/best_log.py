@@ -36,7 +36,7 @@ class _Side(NamedTuple):
 
 
 def relevant_parts(partition: PartitionImage, logs: Logs) -> Logs:
-    """The logs without the records that are known not to be committed, or that an unclean election gave up."""
+    """The logs without the records that are known not to be committed, or that an unclean election discarded."""
     uncommitted = partition.evidence.uncommitted_leader_epoch
     if uncommitted != NO_LEADER_EPOCH:
         logs = {replica: log.before_epoch(uncommitted) for replica, log in logs.items()}
@@ -59,7 +59,7 @@ def is_overruled(partition: PartitionImage, replica: BrokerId, log: DescribedLog
 
 
 def best_log(partition: PartitionImage, logs: Logs) -> DescribedLog | None:
-    """The best of these logs, which are the `relevant_parts`; None if that cannot be told."""
+    """The best of these logs, which are the `relevant_parts`; None if that cannot be determined."""
     # Of equal logs, the one that has deleted the least shows best where it differs from others.
     by_start = sorted(logs.values(), key=lambda log: -log.log_start_offset)
     distinct = list({log.tip: log for log in by_start}.values())
@@ -89,7 +89,7 @@ def _prevails(partition: PartitionImage, logs: Logs, log: DescribedLog, other: D
     if ours.holders:
         # Alone, a holder that has restarted uncleanly may be an old copy.
         return is_newer or ours.has_eligible or ours.holders > 1
-    # No holder has either. If one of them is whole, neither is committed.
+    # No holder has either. If one of them is complete, neither is committed.
     return is_newer and not theirs.holders and any(replica in logs for replica in partition.eligible_leader_replicas)
 
 

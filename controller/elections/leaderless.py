@@ -1,10 +1,10 @@
 """Decides for one partition without a leader: elect the best log now, or wait, and for whom (rule 37, KIP-966).
 
-A replica is *presumed whole* if it is in the ELR, and nothing shows that it lacks records: neither a high watermark,
+A replica is *presumed complete* if it is in the ELR, and nothing shows that it lacks records: neither a high watermark,
 nor a record that it has appended as leader. While some replica has not answered, the best log among the others is
 elected
 
-    if one of them is presumed whole     after `grace_ms`, because a restarted broker cannot see every loss
+    if one of them is presumed complete     after `grace_ms`, because a restarted broker cannot see every loss
     else, if a missing one is in the ELR never, unless somebody asks for an unclean election
     else, if no holder has answered      likewise; see best_log.py for holders
     else                                 after `timeout_ms`
@@ -37,7 +37,7 @@ class Reason(Enum):
     """Why a partition waits."""
 
     GRACE = "grace"
-    NONE_COMPLETE = "no replica is presumed whole"
+    NONE_COMPLETE = "no replica is presumed complete"
     BETTER_LOG_AWAY = "a missing replica has committed records that the others may lack"
     NO_RECORDS = "every replica has lost its log"
     CONFLICT = "the logs contradict each other"
@@ -59,7 +59,7 @@ class Choice(NamedTuple):
     conflicting: tuple[BrokerId, ...] = ()
     has_complete_replica: bool = True
     is_unclean: bool = False
-    short: tuple[BrokerId, ...] = ()  # holders that lack records of the elected log, and are not presumed whole
+    short: tuple[BrokerId, ...] = ()  # holders that lack records of the elected log, and are not presumed complete
 
 
 @dataclass(slots=True)
@@ -87,7 +87,9 @@ class Leaderless:
         choice = self.choose()
         if isinstance(choice, Wait) or choice.has_complete_replica or choice.is_unclean:
             return choice
-        awaited = self._awaited(even_leaving=True)  # it may have the only whole log, and tells so after its restart
+        awaited = self._awaited(
+            even_leaving=True
+        )  # it may have the only complete log, and reports that after its restart
         if not awaited or self.waited_ms >= self.timeout_ms or self.partition.evidence.is_deposed:
             return choice
         return Wait(Reason.NONE_COMPLETE, awaited, self.timeout_ms)
@@ -106,26 +108,26 @@ class Leaderless:
             each: log.log_end_offset if log.tip == best.tip else best.agrees_until(log) for each, log in logs.items()
         }
         committed = max(max(min(log.high_watermark, agreed[each]), log.missing_up_to) for each, log in logs.items())
-        whole = [each for each in partition.eligible_leader_replicas if agreed.get(each, -1) >= committed]
+        complete = [each for each in partition.eligible_leader_replicas if agreed.get(each, -1) >= committed]
         last = partition.last_known_leader
-        if last in whole and best.last_epoch == partition.last_led_epoch and agreed[last] < best.log_end_offset:
-            whole.remove(last)
-        if not whole and not partition.evidence.is_deposed:
+        if last in complete and best.last_epoch == partition.last_led_epoch and agreed[last] < best.log_end_offset:
+            complete.remove(last)
+        if not complete and not partition.evidence.is_deposed:
             wait = self._wait_for_holders()
             if wait.reason is Reason.BETTER_LOG_AWAY or (self.may_be_unclean and self._awaited()):
                 return self._unclean_or(wait)
         isr = self._in_sync([replica for replica, log in logs.items() if log.tip == best.tip])
         if len(isr) == len(partition.replicas):
-            return Choice(isr, has_complete_replica=bool(whole))
+            return Choice(isr, has_complete_replica=bool(complete))
         return Choice(
             isr,
             uncompared=tuple(each for each in partition.replicas if each not in self.logs),
             conflicting=self._conflicting(isr),
-            has_complete_replica=bool(whole),
+            has_complete_replica=bool(complete),
             short=tuple(
                 each
                 for each in logs
-                if partition.is_holder(each) and each not in whole and agreed[each] < best.log_end_offset
+                if partition.is_holder(each) and each not in complete and agreed[each] < best.log_end_offset
             ),
         )
 
@@ -197,8 +199,8 @@ class Leaderless:
         """True if nothing committed is lost by electing this replica, and not a log that may be another partition's."""
         partition, log = self.partition, self.logs[replica]
         committed = max(max(each.high_watermark, each.missing_up_to) for each in self.logs.values())
-        is_whole = replica in partition.eligible_leader_replicas and log.log_end_offset >= committed
-        return (is_whole and not partition.evidence.is_unconfirmed) or log.contains(self.logs[presumed])
+        is_complete = replica in partition.eligible_leader_replicas and log.log_end_offset >= committed
+        return (is_complete and not partition.evidence.is_unconfirmed) or log.contains(self.logs[presumed])
 
     def _gives_way(self, replica: BrokerId, log: DescribedLog) -> bool:
         """True if the leader was deposed in favour of a replica that has all the committed records of this log.

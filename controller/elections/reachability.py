@@ -1,4 +1,4 @@
-"""Which brokers reach each other, and when a leader must give way to its followers because of that (rule 38).
+"""Tracks which brokers reach each other, and decides when a leader must hand over to a follower (rule 38).
 
 A follower that cannot connect to its leader probes it, and the other replicas, and says in its heartbeats who answered.
 """
@@ -13,7 +13,7 @@ from ..decisions.election import LiveBrokers
 
 
 class Reachability:
-    """What the brokers last said. Nothing is known of a pair that neither of them has probed."""
+    """The brokers' latest reports. Nothing is known of a pair that neither of them has probed."""
 
     def __init__(self) -> None:
         self._probes: dict[BrokerId, tuple[frozenset[int], frozenset[int]]] = {}  # reachable, unreachable
@@ -30,7 +30,7 @@ class Reachability:
         return True
 
     def cut_off_from(self, broker_id: int, among: Iterable[BrokerId]) -> list[BrokerId]:
-        """Those that cannot reach this broker."""
+        """Returns the brokers that cannot reach this one."""
         return [each for each in among if each in self._probes and broker_id in self._probes[each][1]]
 
     def successors(

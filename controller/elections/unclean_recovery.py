@@ -171,7 +171,7 @@ class UncleanRecovery:
         self._proposed = None
 
     def best_logs(self, asked: ElectLeadersCommand) -> ElectByLogsCommand:
-        """For an unclean election that somebody asks for: the best logs among those that are known now."""
+        """Returns the best of the logs that are known now, for an unclean election that an operator has requested."""
         named = {(each.topic, each.partition) for each in asked.partitions[:ENTRIES_PER_COMMAND_MAX]}
         elections, rules = self._new_elections(), TopicRules(self._image)
         for vacancy in self._vacancies.values():

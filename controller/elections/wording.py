@@ -1,4 +1,4 @@
-"""What the status says about partitions that wait for an election, and about the results."""
+"""The status messages about partitions that wait for an election, and about its result."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def why_it_waits(topic: str, partition: int, wait: Wait, logs: Logs) -> str:
         return f"It has no leader, because no running replica has a log to offer. {start} on without: `{command}`."
     if wait.reason is Reason.NONE_COMPLETE:
         why = (
-            f"no replica is known to be whole, and {whom} may have more records. The best log is elected after "
+            f"no replica is known to be complete, and {whom} may have more records. The best log is elected after "
             f"{(wait.limit_ms or 0) // 1000} s (unclean.recovery.timeout.ms)"
         )
     else:
@@ -54,7 +54,7 @@ def what_was_chosen(choice: Choice, logs: Logs) -> str | None:
 def why_it_is_unreachable(cut_off: Sequence[int]) -> str:
     """Says who cannot reach a broker, and what to do."""
     return (
-        f"It reaches the controllers, but {brokers_in_words(cut_off)} cannot reach it. It gives up the leaderships "
+        f"It reaches the controllers, but {brokers_in_words(cut_off)} cannot reach it. It hands over the leaderships "
         "that others can take without a loss. Check the network, and the address that it advertises to other brokers."
     )
 

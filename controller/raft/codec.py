@@ -128,12 +128,12 @@ def _encode_append(message: Mapping[str, Any]) -> AppendEntries:
 
 def _encode_snapshot(message: Mapping[str, Any]) -> InstallSnapshot:
     part, is_first, is_last = message["serialized"]
-    whole = _ONLY if is_first and is_last else _FIRST if is_first else _LAST if is_last else _MIDDLE
+    place = _ONLY if is_first and is_last else _FIRST if is_first else _LAST if is_last else _MIDDLE
     return InstallSnapshot(
         term=message["term"],
         commit_index=message["commit_index"],
         data=part.data,
-        part=whole,
+        part=place,
         total_bytes=part.total_bytes,
         offset=part.offset,
         last_index=part.last_index,

@@ -85,7 +85,7 @@ JOIN_INSTEAD: Final = (
     "To add a controller to a running quorum, stop it, run `klamm node format join --set-aside "
     "--config FILE` with its configuration file, start it again, and run `klamm controller add N` with its node.id"
 )
-"""For one that was formatted with `new` by mistake."""
+"""The advice for a controller that was formatted with `new` by mistake."""
 
 
 class PrereleaseDataError(DataFolderError):

@@ -131,7 +131,7 @@ class RaftCore:
 
     @property
     def voted_for(self) -> NodeId | None:
-        """For whom this node has voted in this term."""
+        """The candidate that this node has voted for in this term."""
         return self._folder.journal.getVotedForNodeId()
 
     @property
@@ -180,7 +180,7 @@ class RaftCore:
 
     @property
     def voters(self) -> VoterSet:
-        """Who votes, according to this controller's log."""
+        """The voters, according to this controller's log."""
         voters: VoterSet = self._library.voters
         return voters
 
@@ -202,7 +202,7 @@ class RaftCore:
 
     @property
     def met(self) -> Mapping[NodeId, Voter]:
-        """What other controllers have said of themselves since the start."""
+        """The details that other controllers have reported about themselves since this one started."""
         met: dict[NodeId, Voter] = self._library.met
         return met
 
@@ -441,12 +441,12 @@ class RaftCore:
 
     @property
     def is_file_check_due(self) -> bool:
-        """True if `mend_files` should be called soon."""
+        """True if `repair_files` should be called soon."""
         return self._snapshots.is_check_due
 
-    def mend_files(self) -> list[str]:
+    def repair_files(self) -> list[str]:
         """Writes the files again that are damaged or missing, from memory (rule 25). Returns their names."""
-        return [*self._folder.mend(), *([SnapshotStore.FILE_NAME] if self._snapshots.mend() else [])]
+        return [*self._folder.repair(), *([SnapshotStore.FILE_NAME] if self._snapshots.repair() else [])]
 
     def take_role_changes(self) -> list[tuple[RaftRole, int]]:
         """Changes of (role, term) since the last call, in order."""

@@ -51,7 +51,7 @@ class DurableFiles(Protocol):
         """Opens a file that is there."""
 
     def names(self, folder: Path) -> list[str]:
-        """What the folder holds; none if there is no folder."""
+        """Returns the names in the folder; empty if it does not exist."""
 
     def move(self, source: Path, target: Path) -> None:
         """Renames, durably; makes the target's folder."""
@@ -77,7 +77,7 @@ def read_or_refuse(file_system: DurableFiles, path: Path) -> bytes | None:
         raise DataFolderError(f"{path}: the disk cannot read the file ({error.strerror}). {WAY_OUT}") from error
 
 
-def mend_file(file_system: DurableFiles, path: Path, content: bytes) -> bool:
+def repair_file(file_system: DurableFiles, path: Path, content: bytes) -> bool:
     """Writes a file again unless it can be read and has this content. Returns True if it was written."""
     with suppress(OSError):
         if file_system.read(path) == content:
@@ -87,7 +87,7 @@ def mend_file(file_system: DurableFiles, path: Path, content: bytes) -> bool:
 
 
 class SpareSpace:
-    """A file of zeros that is given up bit by bit when the disk is full.
+    """A file of zeros that is released in steps when the disk is full.
 
     A broker on a full disk refuses records, but other programs may use up the rest. The quorum still has to elect a
     leader and to commit commands then: operators need it to delete topics. Metadata is small, so that this lasts long.
@@ -129,7 +129,7 @@ class SpareSpace:
 
 
 def _with_spare(spare: SpareSpace | None, write: Callable[[], None]) -> None:
-    """Writes; if the disk is full, does so again while there is spare space to give up."""
+    """Writes; if the disk is full, does so again while there is spare space to release."""
     while True:
         try:
             return write()

@@ -1,4 +1,4 @@
-"""When a leader has last heard each follower, and when that had last caught up (KIP-836). Pure.
+"""Records when the leader last heard from each follower, and when the follower was last caught up (KIP-836). Pure.
 
 The times are only shown. No decision of the quorum depends on them.
 """
@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 
 class FollowerTimes(NamedTuple):
-    """Of one follower, in seconds of the leader's monotonic clock."""
+    """The times of one follower, in seconds of the leader's monotonic clock."""
 
     heard_at: float
     caught_up_at: float | None  # it has all that the leader had at this time; None: not in this term

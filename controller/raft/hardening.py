@@ -217,7 +217,9 @@ class HardenedRaft(RaftMessages):
         return True
 
     def _address(self, message: RaftMessage, node_id: NodeId) -> None:
-        """Says for which disk a request for a vote is, and who asks: its receiver's log may not have this voter yet."""
+        """Adds the voter's directory id and the candidate's details to a vote request, because the receiver's log may
+        not have this voter yet.
+        """
         message.request_vote.voter_directory_id = self.voters.voters[node_id].directory_id
         message.sender.CopyFrom(self._self.to_message())
 

@@ -181,15 +181,15 @@ class Journal:
         self._end = self._allocated = self._marked = len(data)
         self.voters.truncate_from(self.last_index + 1)
 
-    def mend(self) -> list[str]:
+    def repair(self) -> list[str]:
         """Writes the journal and the vote again if their files are damaged or missing. Returns the names of these."""
-        mended = [VoteStore.FILE_NAME] if self._votes.mend() else []
+        repaired = [VoteStore.FILE_NAME] if self._votes.repair() else []
         with suppress(OSError, DataFolderError):
             on_disk = scan_journal(self._file_system.read(self._path) or b"", self._path).entries
             if on_disk == self._entries[: len(self._offsets)]:
-                return mended
+                return repaired
         self.replace_all(self._entries)
-        return [*mended, self.FILE_NAME]
+        return [*repaired, self.FILE_NAME]
 
     def _note_voters(self, entries: Iterable[Entry]) -> None:
         for command, index, _ in entries:
@@ -200,7 +200,7 @@ class Journal:
         self._file.write_at(encode_synced_end(offset), SYNCED_END_AT)
         self._marked = offset
 
-    # What pysyncobj calls. Positions count from the first entry kept.
+    # The journal, with the methods that pysyncobj calls. Positions count from the first entry kept.
 
     def add(self, command: bytes, idx: int, term: int) -> None:
         """Appends an entry; not durable before `sync`."""

@@ -116,7 +116,7 @@ def _require_torn(data: bytes, offset: int, synced_end: int, entries: list[Entry
         raise _corrupt(path, offset, f"an entry that was synced (up to {synced_end}) fails its checksum")
     later = _later_group(data, offset, entries[-1][1] if entries else 0)
     if later is not None:
-        raise _corrupt(path, offset, f"an entry fails its checksum, and a whole one follows at {later}")
+        raise _corrupt(path, offset, f"an entry fails its checksum, and an intact one follows at {later}")
 
 
 def _later_group(data: bytes, offset: int, last_index: int) -> int | None:

@@ -41,7 +41,7 @@ class Learners:
 
     @property
     def nodes(self) -> frozenset[Hashable]:
-        """Who is being re-admitted."""
+        """The controllers that are being re-admitted."""
         return frozenset(self._learners)
 
     def is_new(self, node: Hashable, learner_id: int) -> bool:

@@ -93,7 +93,7 @@ class RaftNode:
         random: Random | None = None,
         file_system: DurableFiles | None = None,
         decision_version: int = 0,
-        on_file_mended: Callable[[str], None] = lambda _: None,
+        on_file_repaired: Callable[[str], None] = lambda _: None,
     ) -> None:
         """`voters` are those in the configuration. They count until the log has some (voters.py), and show the way to
         the quorum afterwards.
@@ -115,7 +115,7 @@ class RaftNode:
         self._config = config
         self._on_role_change = on_role_change
         self._on_failure = on_failure
-        self._on_file_mended = on_file_mended
+        self._on_file_repaired = on_file_repaired
         self._random = random or Random()
         self._file_system = file_system
         self._decision_versions = {node_id: decision_version}
@@ -165,7 +165,7 @@ class RaftNode:
         self._voters[self._node_id] = address
 
     def introduce(self, addresses: Mapping[NodeId, tuple[str, int]]) -> None:
-        """Tells a node where others are, if it does not know."""
+        """Gives the node the addresses of other controllers, unless it already has them."""
         for node_id, address in addresses.items():
             self._voters.setdefault(node_id, address)
             if self._core is not None:
@@ -216,12 +216,13 @@ class RaftNode:
         self._close()
         await self._transport.stop()
 
-    def mend_files(self) -> None:
-        """Writes the files of the data folder again that differ from what is in memory, and tells `on_file_mended`."""
+    def repair_files(self) -> None:
+        """Writes the files of the data folder again that differ from what is in memory, and tells `on_file_repaired`.
+        """
         try:
-            for name in self._core.mend_files() if self._core else ():
-                logger.error("controller_file_mended node=%d file=%s", self._node_id, self._data_folder / name)
-                self._on_file_mended(name)
+            for name in self._core.repair_files() if self._core else ():
+                logger.error("controller_file_repaired node=%d file=%s", self._node_id, self._data_folder / name)
+                self._on_file_repaired(name)
         except OSError as error:
             self._fail(error)
 
@@ -281,7 +282,7 @@ class RaftNode:
 
     @property
     def voters(self) -> Mapping[NodeId, Voter]:
-        """Who votes, as far as this node knows, and where they are."""
+        """The voters and their addresses, as far as this node knows."""
         if self._core is None:
             return {node_id: Voter(node_id, b"", *address) for node_id, address in self._voters.items()}
         return self._core.voters.at(self._places(self._core)).voters
@@ -328,7 +329,7 @@ class RaftNode:
 
     @property
     def voted_for(self) -> NodeId | None:
-        """For whom this node has voted in this term."""
+        """The candidate that this node has voted for in this term."""
         return self._core.voted_for if self._core else None
 
     @property
@@ -427,7 +428,7 @@ class RaftNode:
             for role, term in self._core.take_role_changes():
                 self._on_role_change(role, term)
             if self._core is not None and self._core.is_file_check_due:
-                self.mend_files()
+                self.repair_files()
         except Exception as error:  # noqa: BLE001 - the outermost frame: whatever broke, this node's state is not to be trusted
             self._fail(error)
 

@@ -43,7 +43,7 @@ from ...cluster.process.folder_owner import MARK, META_PROPERTIES, QUORUM_PROPER
 from ...proto.identifiers import NodeId
 from .checked_properties import decode_properties, encode_properties
 from .contract import NO_OP, PRERELEASE_DATA, WAY_OUT, DataFolderError, PrereleaseDataError
-from .durable_files import DiskFiles, DurableFiles, Lock, mend_file, read_or_refuse
+from .durable_files import DiskFiles, DurableFiles, Lock, read_or_refuse, repair_file
 from .journal import Journal
 from .snapshot_store import SnapshotStore
 from .vote_store import VoteStore
@@ -254,7 +254,7 @@ class QuorumFolder:
 
     @property
     def directory_id(self) -> bytes:
-        """Tells this disk from others that the controller has had; b"" for one of the first controllers."""
+        """Distinguishes this disk from others that the controller has had; b"" for one of the first controllers."""
         return self.properties.directory_id
 
     def follow_log(self) -> None:
@@ -288,10 +288,10 @@ class QuorumFolder:
         state = FolderState.JOINED if directory_id else FolderState.MEMBER
         self._write(replace(self.properties, state=state, learner_id=0, directory_id=directory_id))
 
-    def mend(self) -> list[str]:
+    def repair(self) -> list[str]:
         """Writes the marker, the vote and the journal again where they are damaged. Returns the names of these."""
-        is_mended = mend_file(self._file_system, self._folder / MARKER, _encode_marker(self.properties))
-        return [*([MARKER] if is_mended else []), *self.journal.mend()]
+        is_repaired = repair_file(self._file_system, self._folder / MARKER, _encode_marker(self.properties))
+        return [*([MARKER] if is_repaired else []), *self.journal.repair()]
 
     def close(self) -> None:
         """Closes and unlocks the folder."""
@@ -322,7 +322,7 @@ class QuorumFolder:
 
 
 class _Files:
-    """What `describe_other_owner` needs."""
+    """Adapts `DurableFiles` to `describe_other_owner`."""
 
     def __init__(self, disk: DurableFiles) -> None:
         self._disk = disk

@@ -1,4 +1,4 @@
-"""Who votes, and who only follows the log, as one controller sees it: the part of Raft that pysyncobj is not used for.
+"""Tracks the voters and the observers of the quorum. This part of Raft does not use pysyncobj.
 
 This is the first third of the mixin described in hardening.py. The library counts majorities over `__otherNodes`, which
 holds the other voters of the newest voter set in the log (voters.py). Controllers without a vote are *observers*: those
@@ -67,7 +67,7 @@ class RaftReconfiguration:
     observers: dict[NodeId, Observer]
     """Only at the leader."""
     met: dict[NodeId, Voter]
-    """What other controllers have said of themselves since the start."""
+    """The details that other controllers have reported about themselves since this one started."""
     _first_voters: VoterSet  # those in the configuration: they count until the log has some
     _adopted: tuple[int, bytes] | None  # the voter set of the log that `voters` was made from
     _self: Voter

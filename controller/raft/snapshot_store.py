@@ -2,7 +2,7 @@
 with after them.
 
 This takes the place of pysyncobj's `Serializer` and has the same methods. But it neither forks nor pickles, it has a
-checksum over the whole, and a damaged file stops the start of the node instead of being ignored. A running node keeps
+checksum over all bytes, and a damaged file stops the start of the node instead of being ignored. A running node keeps
 its snapshot in memory too, so it never depends on the file, and can write it again (rule 25).
 """
 
@@ -18,7 +18,7 @@ from typing import Final
 
 from ...cluster.process.file_system import is_out_of_space
 from .contract import WAY_OUT, DataFolderError, Entry
-from .durable_files import DurableFiles, mend_file, read_or_refuse
+from .durable_files import DurableFiles, read_or_refuse, repair_file
 
 logger = logging.getLogger(__name__)
 
@@ -136,9 +136,9 @@ class SnapshotStore:
         self._fresh_id: int | None = None  # a new snapshot that was not reported to the library yet
         self._sending: dict[Hashable, tuple[Snapshot, bytes, int]] = {}
         self.newest: Snapshot | None = None
-        """What was last loaded or stored."""
+        """The snapshot that was last loaded or stored."""
         self.is_check_due = False
-        """True from the start of a transmission until `mend`. A node that needs the snapshot is no second copy."""
+        """True from the start of a transmission until `repair`. A node that needs the snapshot is no second copy."""
 
     @property
     def path(self) -> Path:
@@ -158,10 +158,10 @@ class SnapshotStore:
         self.newest = snapshot
         return snapshot
 
-    def mend(self) -> bool:
+    def repair(self) -> bool:
         """Writes the file again if it is damaged or missing. Returns True if it was."""
         self.is_check_due = False
-        return self.newest is not None and mend_file(self._file_system, self._path, self.newest.encode())
+        return self.newest is not None and repair_file(self._file_system, self._path, self.newest.encode())
 
     def require_fit(self, snapshot: Snapshot | None, first_index: int) -> None:
         """:raises DataFolderError: there is a gap between the snapshot and a journal that begins with `first_index`"""

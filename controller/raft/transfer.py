@@ -35,7 +35,7 @@ class Proposal:
 
 
 class VoterProgress(NamedTuple):
-    """What a leader knows of another voter."""
+    """The leader's view of another voter."""
 
     node_id: NodeId
     match_index: int

@@ -11,7 +11,7 @@ from pathlib import Path
 from ...proto.identifiers import NodeId
 from .checked_properties import decode_properties, encode_properties
 from .contract import WAY_OUT, DataFolderError
-from .durable_files import DurableFiles, mend_file, read_or_refuse
+from .durable_files import DurableFiles, read_or_refuse, repair_file
 
 
 class VoteStore:
@@ -55,9 +55,9 @@ class VoteStore:
         self.term = term
         self.voted_for = voted_for
 
-    def mend(self) -> bool:
+    def repair(self) -> bool:
         """Writes the file again if it is damaged or missing. Returns True if it was."""
-        return mend_file(self._file_system, self._path, encode_properties(_properties(self.term, self.voted_for)))
+        return repair_file(self._file_system, self._path, encode_properties(_properties(self.term, self.voted_for)))
 
 
 def _properties(term: int, voted_for: NodeId | None) -> dict[str, str]:

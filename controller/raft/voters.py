@@ -1,4 +1,4 @@
-"""Who votes in the quorum, as its log says it, and what may change in that (KIP-853). Pure.
+"""The voter set in the quorum's log, and the rules for changing it (KIP-853). Pure.
 
 A quorum begins with the voters in the configuration of its controllers. The first change puts all voters into an entry
 of the log; from there on, the newest such entry counts, whether it is committed or not (Raft thesis, 4.1). A snapshot

@@ -1,1 +1,1 @@
-"""What `klamm recover` does: new metadata for controllers that are lost or behind the brokers (rule 43)."""
+"""`klamm recover`: builds new metadata for controllers that are lost or behind the brokers (rule 43)."""

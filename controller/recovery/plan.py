@@ -1,8 +1,8 @@
-"""Plans a recovery: from what the data folders hold, the state with which the controllers begin again. Pure.
+"""Plans a recovery: computes from the data folders the state with which the controllers start again. Pure.
 
 Every epoch, offset and id is raised far past all that the folders know, because brokers that could not be read, or that
 still run, may know more. No partition has a leader or an in-sync replica: those of old metadata may have fallen behind
-since, so the controllers compare the logs (rule 37). What is in doubt is closed, never opened: such a topic deletes
+since, so the controllers compare the logs (rule 37). Anything doubtful gets the safe setting: such a topic deletes
 nothing, and such ACLs deny everything.
 """
 
@@ -38,7 +38,7 @@ from .topics import RecoveredTopics, recover_topics
 
 EPOCH_MARGIN: Final = 10_000
 OFFSET_MARGIN: Final = 1_000_000_000
-"""Also for producer ids, and for the indexes of the Raft log."""
+"""It also applies to producer ids and to the indexes of the Raft log."""
 _EPOCH_MAX: Final = 2**31 - 2**24
 """A higher leader epoch in a log is damage: no checksum covers that field, and nothing could be raised past it."""
 _PRODUCER_ID_MAX: Final = 2**62
@@ -153,7 +153,7 @@ def _refuse_forks(brokers: Sequence[BrokerSurvey]) -> None:
             "these partitions went on under two sets of controllers, and both sides may have acknowledged records: "
             f"{', '.join(forks)}. Choose a side for each. Stop the brokers of the other side, move their folders of "
             "that partition out of their data folders, and begin again, with new reports. Keep those folders: they "
-            "have the records that you give up"
+            "have the records of the side that you did not choose"
         )
 
 

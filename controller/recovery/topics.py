@@ -106,19 +106,19 @@ def _partitions(
         internal = (each for broker in brokers for each in broker.internal_topics if each.name == topic.name)
         count = max([count, *(each.partition_count for each in internal)])
     ahead = {BrokerId(broker.broker_id) for broker in brokers if not base.explains(broker)}
-    whole = {broker.broker_id for broker in brokers if not broker.lacks_log_dir}
+    with_all_disks = {broker.broker_id for broker in brokers if not broker.lacks_log_dir}
     partitions = []
     for number in range(count):
         name, found = f"{topic.name}-{number}", by_number.get(number, [])
         holders = sorted(log.broker_id for log in found)
-        surveyed = whole.union(holders)  # the log of any other broker may be on a disk that was not read
+        surveyed = with_all_disks.union(holders)  # the log of any other broker may be on a disk that was not read
         if not found:
             result.not_found.append(name)
         if number < len(topic.partitions):
             partition = topic.partitions[number]
             if added := [each for each in holders if each in ahead and each not in partition.replicas]:
                 result.moved.append(name)
-                kept = [each for each in partition.replicas if each in holders or each not in ahead & whole]
+                kept = [each for each in partition.replicas if each in holders or each not in ahead & with_all_disks]
                 partition = replace(
                     partition, replicas=(*kept, *added), adding_replicas=(), removing_replicas=(), target_replicas=()
                 )
@@ -148,13 +148,13 @@ def _for_comparison(
     """
     missing = tuple(each for each in partition.replicas if each not in surveyed)
     holders = tuple(each for each in partition.replicas if each in found)
-    was_whole = tuple(each for each in partition.replicas if each in partition.last_holders)
-    if was_whole and surveyed.isdisjoint(was_whole):
-        holders, missing = was_whole, ()
+    last_holders = tuple(each for each in partition.replicas if each in partition.last_holders)
+    if last_holders and surveyed.isdisjoint(last_holders):
+        holders, missing = last_holders, ()
     elif not holders:
         holders, missing = missing or partition.replicas, ()
     elif is_current:
-        holders = tuple(each for each in holders if each in was_whole) or holders
+        holders = tuple(each for each in holders if each in last_holders) or holders
     return replace(
         partition,
         leader=None,

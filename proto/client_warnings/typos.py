@@ -1,4 +1,4 @@
-"""Tells a typing error in the name of a topic from a name that differs on purpose. Pure."""
+"""Distinguishes a typing error in a topic name from a name that differs on purpose. Pure."""
 
 from __future__ import annotations
 

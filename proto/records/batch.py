@@ -144,7 +144,7 @@ def parse_header(buffer: Buffer, position: int = 0) -> RecordBatchHeader:
 
 
 def check_batch(buffer: Buffer, position: int = 0, *, size_bytes_max: int | None = None) -> RecordBatchHeader:
-    """Checks the whole batch at `position`: length, magic, counts and CRC.
+    """Checks the batch at `position`: length, magic, counts and CRC.
 
     :raises CorruptRecordError: the batch is incomplete, a length or a count is impossible, or the CRC is wrong.
     :raises UnsupportedForMessageFormatError: the magic is that of formats v0 or v1.

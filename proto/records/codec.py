@@ -144,7 +144,7 @@ def crc_is_right(buffer: Buffer, position: int, header: RecordBatchHeader) -> bo
 
 
 def read_batch(data: bytes) -> Iterator[DecodedRecord]:
-    """The records of one whole batch. They are decompressed at once, and decoded during the iteration.
+    """The records of one complete batch. They are decompressed at once, and decoded during the iteration.
 
     :raises CorruptRecordError: here or while iterating, where the bytes are not what the header says.
     """
@@ -159,7 +159,7 @@ def read_batch(data: bytes) -> Iterator[DecodedRecord]:
 
 
 def keys_of(batch: bytes, header: RecordBatchHeader, records: bytes) -> Iterator[tuple[int, bytes | None, bool]]:
-    """The offset delta, the key and whether it is a tombstone, for each record of a whole batch.
+    """The offset delta, the key and whether it is a tombstone, for each record of a complete batch.
 
     `records` are the batch's records, already decompressed.
 

@@ -32,7 +32,7 @@ _FIRST_GUESS_MIN: Final = 64 * 1024
 
 
 def records_of(batch: bytes, header: RecordBatchHeader, size_bytes_max: int = RECORD_BATCH_BYTES_MAX) -> bytes:
-    """The uncompressed records of a whole batch. The default limit fits all that any topic may once have accepted.
+    """The uncompressed records of a complete batch. The default limit fits all that any topic may once have accepted.
 
     :raises InvalidRecordError: the uncompressed records are larger than `size_bytes_max`.
     :raises CorruptRecordError: the records cannot be decompressed.

@@ -1,8 +1,8 @@
 """Key and certificates of one process, read from files, and read again when the files change.
 
-Whoever needs them asks `Certificates.current` for each new connection. Once a minute this looks at the files: whole
-files are compared, because Kubernetes exchanges links, and because times of files may lie. New certificates that cannot
-be used are told in the log, and the old ones stay in use. Connections that are open already stay open.
+Callers read `Certificates.current` for each new connection. Once a minute it checks the files. Entire
+files are compared, because Kubernetes exchanges links, and because modification times are unreliable. New certificates
+that cannot be used are reported in the log, and the old ones stay in use. Connections that are open already stay open.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class TlsStores:
-    """What was read at one time. It never changes; new certificates come as a new instance."""
+    """The certificates as they were read at one moment. It never changes; new certificates come as a new instance."""
 
     key_store: KeyStore | None
     trust_store: TrustStore | None

@@ -25,7 +25,7 @@ def check_key(stores: TlsStores) -> None:
 
 
 def server_credentials(certificates: Certificates, *, require_client: bool) -> grpc.ServerCredentials:
-    """For `add_secure_port`. New connections use the newest key, and trust the newest authorities.
+    """Returns credentials for `add_secure_port`. New connections use the newest key, and trust the newest authorities.
 
     :param require_client: refuse clients without a certificate of a trusted authority
     :raises KafkaConfigurationError: there is no key, or no trust for clients' certificates
@@ -51,7 +51,9 @@ def server_credentials(certificates: Certificates, *, require_client: bool) -> g
 
 
 def channel_credentials(stores: TlsStores, token: str | None = None) -> grpc.ChannelCredentials:
-    """For one channel. It checks the server's certificate and the name of its host, and adds `token` to each call."""
+    """Returns credentials for one channel. It checks the server's certificate and the name of its host, and adds
+    `token` to each call.
+    """
     key_store, trust_store = stores.key_store, stores.trust_store
     tls = grpc.ssl_channel_credentials(
         root_certificates=None if trust_store is None else trust_store.certificates,

@@ -28,7 +28,7 @@ _PEM: Final = b"-----BEGIN"
 
 @dataclass(frozen=True, slots=True)
 class CertificateNames:
-    """Whom a certificate is for."""
+    """The subject and the alternative names of a certificate."""
 
     subject: str
     """Its whole subject by RFC 2253, such as "CN=broker-3,OU=Search,O=Example". This is Kafka's principal."""

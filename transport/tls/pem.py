@@ -1,4 +1,4 @@
-"""Checks keys and certificates in PEM text before anything uses them, so that a mistake is told in words.
+"""Checks keys and certificates in PEM text before anything uses them, so that a mistake gets a clear error message.
 
 Pure: bytes in, a key store or a trust store out. The words are Kafka's (KIP-651):
 
@@ -29,7 +29,7 @@ _CERTIFICATE_LABELS: Final = (b"CERTIFICATE", b"X509 CERTIFICATE")
 
 @dataclass(frozen=True, slots=True)
 class KeyStore:
-    """Who this side is, and the proof."""
+    """This side's certificate chain and private key."""
 
     private_key: bytes = field(repr=False)
     """PEM (PKCS#8), decrypted."""
@@ -44,7 +44,7 @@ class KeyStore:
 
 @dataclass(frozen=True, slots=True)
 class TrustStore:
-    """Whom this side believes."""
+    """The certificate authorities that this side trusts."""
 
     certificates: bytes = field(repr=False)
     """PEM, without those that have expired."""

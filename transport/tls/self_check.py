@@ -1,4 +1,4 @@
-"""Whether others with the same trust store will accept a certificate: found out by a handshake in memory."""
+"""Checks with an in-memory handshake that peers with the same trust store will accept a certificate."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .ssl_contexts import load_stores
 
 
 def check_trust(stores: TlsStores) -> None:
-    """For certificates with which nodes connect to each other.
+    """Checks a certificate with which nodes connect to each other.
 
     This also notices a certificate that is good for servers only, or whose authority was replaced too early.
 

@@ -1,6 +1,6 @@
-"""Lets gRPC connect to servers of which the caller does not know what their certificates say.
+"""Lets gRPC connect to a server when the caller does not know the name in its certificate.
 
-gRPC for Python can leave out no check of a certificate. It can only be told what to expect. So a handshake of Python's
+gRPC for Python cannot skip any check of a certificate. It can only be told what to expect. So a handshake of Python's
 `ssl` finds out what the server shows:
 
 * its name, for `ssl.endpoint.identification.algorithm=`. gRPC still checks that a trusted authority has issued it.
@@ -30,14 +30,14 @@ _PAUSE_S: Final = 0.25
 
 
 class ServerIdentity(NamedTuple):
-    """What a server has shown."""
+    """The identity that a server has presented."""
 
     name: str | None  # None: the certificate was not checked
     certificate: bytes  # DER
 
 
 class ServerIdentities:
-    """Of the servers that one process calls. May be used from any thread, and never blocks."""
+    """The identities of the servers that one process calls. It may be used from any thread, and never blocks."""
 
     def __init__(self, certificates: Certificates | None) -> None:
         """:param certificates: they name the trusted authorities; None: any certificate is taken"""
@@ -51,7 +51,9 @@ class ServerIdentities:
         self._context: tuple[TlsStores | None, ssl.SSLContext] | None = None
 
     def of(self, address: str) -> ServerIdentity | None:
-        """What the server at host:port has shown last, or None. If that is in doubt, a thread looks it up."""
+        """Returns the identity that the server at host:port last presented, or None. If that is in doubt, a thread
+        looks it up.
+        """
         if address not in self._confirmed:
             self._maybe_look_up(address, time.monotonic())
         return self._identities.get(address)

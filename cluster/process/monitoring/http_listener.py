@@ -7,7 +7,7 @@
 It reads one request per connection and closes it. Whoever reaches it can read the names of topics and groups, so by
 default only this machine does.
 
-A new connection always gets a place, or silent ones could make the health checks fail and the node be restarted.
+A new connection is always accepted. Otherwise idle ones could make the health checks fail and the node be restarted.
 """
 
 from __future__ import annotations
@@ -41,13 +41,13 @@ _LOCAL_HOST: Final = re.compile(r"[^.]*|[0-9.]+|\[.*\]|.*\.(localhost|internal)"
 
 
 class Monitored(Protocol):
-    """What the pages need of a node. Both may be asked before the node has started."""
+    """The source of a node's metrics and readiness. Both methods may be called before the node has started."""
 
     def metrics(self) -> Iterable[Family]:
         """All metrics. The event loop runs other tasks while it iterates."""
 
     def not_ready(self) -> str | None:
-        """What keeps the node from serving clients, or None."""
+        """Returns the reason why the node cannot serve clients, or None."""
 
 
 class HttpListenerError(OSError):
@@ -144,7 +144,7 @@ class HttpListener:
             page = _Page("421 Misdirected Request", _PLAIN, ["ask for localhost, or for the host in http.listener\n"])
         else:
             page = self._page(method, path, parse_qs(query).get("name[]"))
-        is_chunked = version == "HTTP/1.1"  # shows the client whether the response is whole
+        is_chunked = version == "HTTP/1.1"  # shows the client whether the response is complete
         encoding = "Transfer-Encoding: chunked\r\n" if is_chunked else ""
         writer.write(
             f"HTTP/1.1 {page.status}\r\nContent-Type: {page.content_type}\r\n{encoding}"

@@ -1,6 +1,6 @@
 """Metrics as Prometheus reads them: families of samples, and their text format (version 0.0.4).
 
-prometheus-client formats all metrics in one piece. With 10,000 partitions, that would hold up the event loop for half a
+prometheus-client formats all metrics in one piece. With 10,000 partitions, that would block the event loop for half a
 second, so this module yields the text in small pieces instead.
 """
 
@@ -23,7 +23,7 @@ _ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
 class Kind(Enum):
-    """The type that Prometheus is told."""
+    """The metric type in Prometheus' format."""
 
     COUNTER = "counter"
     GAUGE = "gauge"

@@ -27,6 +27,6 @@ def problem_families(role: str, problems: Problems) -> Iterator[Family]:
     )
     yield counter(
         f"klamm_{role}_recoveries_total",
-        "Damage that this node has mended, or has worked around.",
+        "Damage that this node has repaired or worked around.",
         *(Sample(problems.event_counts[kind], text) for kind, text in kinds.items() if kind >= FIRST_EVENT),
     )

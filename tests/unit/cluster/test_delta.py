@@ -50,7 +50,7 @@ def test_a_dead_leaders_partitions_change_and_others_do_not() -> None:
     assert [local.partition.leader for local in delta.for_broker(BrokerId(1)).to_follow] == [2, None]
 
 
-def test_a_topic_made_anew_under_its_name_is_deleted_and_created() -> None:
+def test_a_topic_created_again_under_its_name_is_deleted_and_created() -> None:
     cluster = cluster_of(1, 2)
     cluster.create_topic("a", assignments=[[1]])
     before = cluster.image

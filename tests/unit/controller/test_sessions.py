@@ -146,7 +146,7 @@ def test_a_report_of_a_stall_brings_no_broker_back() -> None:
     assert not controller.alive(1)
 
 
-def test_a_report_of_a_stall_mends_no_stream_and_speaks_for_no_other_process() -> None:
+def test_a_report_of_a_stall_restores_no_stream_and_speaks_for_no_other_process() -> None:
     controller = Controller(cluster_of(1))
     controller.heartbeat(1)
     controller.wait(1000)

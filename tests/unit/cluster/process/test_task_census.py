@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from klamm.cluster.process.task_census import KINDS_MAX, census
+from klamm.cluster.process.node_main import KINDS_MAX, census
 
 
 def test_tasks_are_counted_by_kind_the_most_frequent_first() -> None:

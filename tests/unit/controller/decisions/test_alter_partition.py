@@ -98,7 +98,7 @@ def test_rule_7_no_fenced_leaving_or_stale_member_joins() -> None:
     assert expand(pb.BrokerState(broker_id=3, broker_epoch=-1)) is ErrorCode.NONE
 
 
-def test_rule_11_a_sender_under_an_old_epoch_is_refused_whole() -> None:
+def test_rule_11_a_sender_under_an_old_epoch_is_refused_entirely() -> None:
     cluster = three()
     entry = cluster.isr_entry(cluster.partition("a"), [1])
     for broker, epoch in ((1, 1), (9, 1)):

@@ -71,7 +71,9 @@ def test_what_has_no_configuration(resource: dict[str, Any], error: ErrorCode, w
         ),
     ],
 )
-def test_a_resource_is_changed_whole_or_not_at_all(configs: list[dict[str, Any]], error: ErrorCode, words: str) -> None:
+def test_a_resource_is_changed_completely_or_not_at_all(
+    configs: list[dict[str, Any]], error: ErrorCode, words: str
+) -> None:
     cluster = cluster_of(1)
     cluster.create_topic("a", 1, 1)
     entries = [pb.AlterableConfig(**config) for config in configs]

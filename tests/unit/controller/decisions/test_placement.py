@@ -7,8 +7,7 @@ from collections import Counter
 from harness.metadata_cluster import MetadataCluster, cluster_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from klamm.controller.decisions.placement import ReplicaPlacer
-from klamm.controller.decisions.seeded_random import SeededRandom
+from klamm.controller.decisions.placement import ReplicaPlacer, SeededRandom
 
 
 def spread(counts: Counter[int], brokers: int) -> int:

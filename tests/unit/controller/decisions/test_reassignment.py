@@ -92,7 +92,7 @@ def test_a_cancelled_reassignment_leaves_what_was_there() -> None:
     assert cluster.reassign("a", 0, None).error_code == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
 
 
-def test_asked_anew_the_target_changes_and_what_was_being_added_goes_last() -> None:
+def test_after_a_second_request_the_target_changes_and_what_was_being_added_goes_last() -> None:
     cluster = four()
     cluster.reassign("a", 0, [3])
     cluster.reassign("a", 0, [4])

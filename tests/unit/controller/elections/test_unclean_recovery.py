@@ -112,7 +112,7 @@ def test_rule_37_an_old_copy_does_not_bring_back_records_that_were_deleted(delet
     assert scene.state == (leader, [1, 2, 3])
 
 
-def test_rule_37_a_replica_that_is_presumed_whole_leads_after_the_grace() -> None:
+def test_rule_37_a_replica_that_is_presumed_complete_leads_after_the_grace() -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({2: log_of(9)})
     scene.wait(GRACE_MS - 1)
@@ -143,7 +143,7 @@ def test_nothing_is_compared_for_one_replica_or_for_one_that_has_kept_running() 
     assert scene.cluster.partition("single").leader == 1
 
 
-def test_rule_37_without_a_whole_replica_a_missing_one_is_waited_for_and_named() -> None:
+def test_rule_37_without_a_complete_replica_a_missing_one_is_waited_for_and_named() -> None:
     scene = Scene().stop(1, 2, 3)
     scene.start({2: log_of(8), 3: log_of(7)}, is_clean=False)
     scene.wait(TIMEOUT_MS - 1)
@@ -155,7 +155,7 @@ def test_rule_37_without_a_whole_replica_a_missing_one_is_waited_for_and_named()
 
 
 @pytest.mark.parametrize("is_clean", [False, True])
-def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_whole(is_clean: bool) -> None:
+def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_complete(is_clean: bool) -> None:
     """Broker 2 has lost power, or has an old copy that the high watermark of broker 1 gives away."""
     scene = Scene().stop(1, 2, 3)
     scene.start({1: log_of(7, hw=6)})
@@ -167,7 +167,7 @@ def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_whole(i
     assert scene.state == (3, [3])
 
 
-def test_rule_37_without_a_whole_replica_one_that_is_still_stopping_is_waited_for() -> None:
+def test_rule_37_without_a_complete_replica_one_that_is_still_stopping_is_waited_for() -> None:
     """The controllers have stopped before they could fence it."""
     scene = Scene(**{"min.insync.replicas": "1"}).stop(1)
     scene.cluster.shut_down(3)
@@ -413,7 +413,7 @@ def test_rule_37_a_late_longer_log_wins_while_the_leader_has_committed_nothing(
     assert not any(map(scene.must_keep, (1, *short)))
 
 
-def test_rule_37_a_last_leader_that_lacks_its_own_records_is_not_presumed_whole() -> None:
+def test_rule_37_a_last_leader_that_lacks_its_own_records_is_not_presumed_complete() -> None:
     scene = Scene().stop(3, 2, 1)
     scene.start({1: log_of(5), 3: log_of(7)})
     scene.wait(10 * TIMEOUT_MS)
@@ -472,7 +472,7 @@ def test_rule_37_a_conflict_stands_until_the_operator_chooses_a_side(leader_hw: 
 
 
 @pytest.mark.parametrize("is_clean", [True, False])
-def test_a_tail_above_the_high_watermark_may_go_only_if_a_whole_replica_was_compared(is_clean: bool) -> None:
+def test_a_tail_above_the_high_watermark_may_go_only_if_a_complete_replica_was_compared(is_clean: bool) -> None:
     scene, epoch = led_by_short_logs(2, 3, is_clean=is_clean)
     scene.refuse(1, log_of(9, hw=3), 5, leader_hw=7)
     assert scene.cluster.partition("a").leader_epoch == epoch

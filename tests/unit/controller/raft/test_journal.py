@@ -98,9 +98,9 @@ def test_a_torn_end_that_was_never_synced_is_cut_off(caplog: pytest.LogCaptureFi
     before = journal[:]
     add(journal, 1)
     journal.sync()
-    whole = content(disk)
+    intact = content(disk)
     for cut in range(end, journal.size_bytes):
-        disk.replace(PATH, whole[:cut] + bytes(len(whole) - cut))
+        disk.replace(PATH, intact[:cut] + bytes(len(intact) - cut))
         assert reopen(disk) == before
     assert "journal_tail_cut" in caplog.text
 
@@ -127,9 +127,9 @@ def test_rule_25_a_flipped_byte_below_the_synced_end_stops_the_start() -> None:
         add(journal, 2)
         journal.sync()
     journal.mark_synced()
-    whole = content(disk)
+    intact = content(disk)
     for offset in range(journal.size_bytes):
-        disk.replace(PATH, whole)
+        disk.replace(PATH, intact)
         disk.flip_byte(PATH, offset)
         with pytest.raises(DataFolderError, match=r"metadata.journal: the file is corrupt at byte .*readmit"):
             reopen(disk)
@@ -146,11 +146,11 @@ def test_rule_25_damage_before_a_later_group_stops_the_start_even_past_the_noted
     middle = journal.size_bytes
     add(journal, 1)
     journal.sync()
-    whole = content(disk)
+    intact = content(disk)
     for offset in range(begin, middle):
-        disk.replace(PATH, whole)
+        disk.replace(PATH, intact)
         disk.flip_byte(PATH, offset)
-        with pytest.raises(DataFolderError, match="a whole one follows"):
+        with pytest.raises(DataFolderError, match="an intact one follows"):
             reopen(disk)
 
 
@@ -237,7 +237,7 @@ def test_rule_25_a_cut_whose_sync_failed_is_no_damage(monkeypatch: pytest.Monkey
     assert reopen(disk) == kept
 
 
-def test_a_journal_whose_new_file_cannot_be_opened_closes_the_old_one_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_journal_whose_new_file_cannot_be_opened_closes_the_old_one_intact(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)
     add(journal, 5)

@@ -444,7 +444,7 @@ def test_a_command_that_is_too_large_is_refused(tmp_path: Path) -> None:
     run_quorum(tmp_path, test, config=patient)
 
 
-def test_messages_of_strangers_are_refused(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_messages_of_unknown_senders_are_refused(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
         leader = await quorum.leader()

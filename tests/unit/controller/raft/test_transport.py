@@ -11,7 +11,7 @@ from klamm.proto.raft_pb2 import RaftMessage
 from klamm.proto.raft_pb2_grpc import RaftStub, add_RaftServicer_to_server
 
 
-def test_a_stream_that_lasted_is_opened_anew_at_once() -> None:
+def test_a_stream_that_lasted_is_reopened_at_once() -> None:
     assert wait_before_next(1000, lasted_ms=60_000) == wait_before_next(0, lasted_ms=60_000) == 50
 
 

@@ -38,7 +38,7 @@ def test_a_recovery_refuses_logs_that_went_apart_in_one_epoch(
 
 
 def test_an_epoch_that_seems_to_begin_after_a_missing_segment_is_no_fork() -> None:
-    whole, damaged = written("abc", "def"), written("ab")
+    intact, damaged = written("abc", "def"), written("ab")
     for keys, epoch in (("c", 1), ("d", 2)):
         damaged.roll()
         damaged.write(keys, epoch=epoch)
@@ -46,14 +46,14 @@ def test_an_epoch_that_seems_to_begin_after_a_missing_segment_is_no_fork() -> No
     damaged.write("ef", epoch=2)
     damaged.disk.remove(f"/data/t-0/{3:020}.log")
     damaged.disk.overwrite("/data/t-0/leader-epoch-checkpoint", b"0\n2\n1 0\n2 4\n")  # as a start rebuilds it
-    found = surveys(whole, damaged)
+    found = surveys(intact, damaged)
     assert found[1].logs[0].epoch_starts[-1].base_offset == 4
     assert not list(find_forks(found))
 
 
 def test_lag_a_failover_deletion_and_compaction_are_no_fork() -> None:
-    whole, deleted, compacted = (written("abc", "ded", "f") for _ in range(3))
+    intact, deleted, compacted = (written("abc", "ded", "f") for _ in range(3))
     deleted.log().advance_log_start_to(Offset(4))
     compacted.compact()
     lagging, deposed = written("abc", "d"), written("abcz")
-    assert not list(find_forks(surveys(whole, deleted, compacted, lagging, deposed)))
+    assert not list(find_forks(surveys(intact, deleted, compacted, lagging, deposed)))

@@ -59,14 +59,14 @@ def test_the_leader_patches_offset_and_epoch_without_breaking_the_crc() -> None:
     assert [record.offset for record in DefaultRecordBatch(bytes(batch))] == [42, 43, 44]
 
 
-def test_log_append_time_is_stamped_and_signed_anew() -> None:
+def test_log_append_time_is_stamped_and_checksummed_again() -> None:
     batch = bytearray(build())
     set_log_append_time(batch, 123_456)
     assert check_batch(batch).max_timestamp == 123_456
     assert {record.timestamp for record in DefaultRecordBatch(bytes(batch))} == {123_456}
 
 
-def test_batches_in_a_run_end_at_the_last_whole_one() -> None:
+def test_batches_in_a_run_end_at_the_last_complete_one() -> None:
     run = build(1) + build(2) + build(3)[:-1]
     assert [header.record_count for _, header in batches(run)] == [1, 2]
 

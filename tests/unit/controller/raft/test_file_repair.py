@@ -43,9 +43,9 @@ def _leader_with_snapshot() -> Node:
 @pytest.mark.parametrize("name", FILES)
 def test_rule_25_a_running_controller_writes_a_damaged_file_again(name: str, damage: str) -> None:
     node = _leader_with_snapshot()
-    assert node.core.mend_files() == []
+    assert node.core.repair_files() == []
     DAMAGE[damage](node.disk, name)
-    assert node.core.mend_files() == [name]
+    assert node.core.repair_files() == [name]
     node.core.propose(b"later", lambda _: None)
     node.core.step()
     again = Node(disk=node.disk)
