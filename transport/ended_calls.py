@@ -38,8 +38,7 @@ def _forget_variables(error: BaseException, _: object) -> None:
 
 
 def read(requests: AsyncIterator[Any]) -> aclosing[Any]:
-    """Use this for a stream that may be read only in part. Without this, gRPC keeps the last request, as in `end_call`.
-    """
+    """Wraps a stream that may be read only in part. Otherwise gRPC keeps the last request, as in `end_call`."""
     return aclosing(cast(Any, aiter(requests)))
 
 

@@ -77,8 +77,7 @@ class NodeProtection:
 
 
 def login_token(user: str, password: str) -> str:
-    """Returns the token that a node presents. It never sends its password, which also works at listeners for clients.
-    """
+    """Returns the token that a node sends in place of its password, which would also work at client listeners."""
     salt = b"klamm node\0" + user.encode()
     return hashlib.pbkdf2_hmac("sha256", password.encode(), salt, _TOKEN_ITERATIONS).hex()
 

@@ -142,7 +142,7 @@ class ClientTransactions:
         )
 
     async def write_markers(self, transactions: Sequence[EndedTransaction]) -> Sequence[ErrorCode]:
-        """For operators who end hanging transactions: ALTER on the cluster, or CLUSTER_ACTION as in older versions."""
+        """For operators who end hanging transactions: ALTER on the cluster, or CLUSTER_ACTION as in older Kafkas."""
         may, cluster = self._client.may, ResourceType.CLUSTER
         if may(Operation.ALTER, cluster, audited=False) or may(Operation.CLUSTER_ACTION, cluster):
             return await self._writer.write(transactions)

@@ -106,12 +106,6 @@ def _registration_error(
         )
     if existing is None and len(image.brokers) >= BROKERS_MAX:
         return ItemError(ErrorCode.POLICY_VIOLATION, f"a cluster has at most {BROKERS_MAX} brokers")
-    if command.metadata_version < image.metadata_version:
-        return ItemError(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"broker {command.broker_id} has an older version of Klamm, which does not support metadata.version "
-            f"{image.metadata_version}; start the version that the other brokers have",
-        )
     for broker in image.brokers.values():
         if broker.log_dir_id == command.log_dir_id and broker.broker_id != command.broker_id:
             return ItemError(
@@ -120,7 +114,15 @@ def _registration_error(
                 "a copied folder cannot serve as another broker's",
             )
     problem = _registration_problem(command)
-    return None if problem is None else ItemError(ErrorCode.INVALID_REQUEST, problem)
+    if problem is not None:
+        return ItemError(ErrorCode.INVALID_REQUEST, problem)
+    if command.metadata_version < image.metadata_version:
+        return ItemError(
+            ErrorCode.UNSUPPORTED_VERSION,
+            f"broker {command.broker_id} has an older version of Klamm, which does not support metadata.version "
+            f"{image.metadata_version}; start the version that the other brokers have",
+        )
+    return None
 
 
 def _worker_of(command: command_pb2.RegisterBrokerCommand) -> BrokerId | None:

@@ -217,8 +217,7 @@ class RaftNode:
         await self._transport.stop()
 
     def repair_files(self) -> None:
-        """Writes the files of the data folder again that differ from what is in memory, and tells `on_file_repaired`.
-        """
+        """Rewrites the files that differ from what is in memory, and calls `on_file_repaired` for each."""
         try:
             for name in self._core.repair_files() if self._core else ():
                 logger.error("controller_file_repaired node=%d file=%s", self._node_id, self._data_folder / name)

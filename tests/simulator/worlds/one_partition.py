@@ -34,7 +34,7 @@ from klamm.broker.replication.streams.follower_session import FollowerSession
 from klamm.broker.replication.streams.leader_session import LeaderSession
 from klamm.cluster.partition import LeaderRecoveryState, PartitionImage
 from klamm.cluster.topic_config import TopicConfig
-from klamm.controller.decisions.election import Election, LiveBrokers, PartitionChange
+from klamm.controller.decisions.election import LiveBrokers, PartitionChange
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch
 from klamm.proto.records.batch import batches, check_batch
@@ -224,7 +224,8 @@ class History:
         for broker in self._brokers.values():
             self._unfence(broker)
         if self._image.leader is None:
-            self._change(election=Election.UNCLEAN)
+            guess = PartitionChange(self._image, LiveBrokers(frozenset(self._active), frozenset()), self.config)
+            self._change(imposed_leader=guess.likely_best(self._image.replicas))
             self._give_up()
         quiet = 0
         for _ in range(_ROUNDS_MAX):
@@ -386,7 +387,7 @@ class History:
             if one % 2:
                 self._kill(self._brokers[holder])
             self._fence(self._brokers[holder])
-        self._change(live=frozenset({broker.broker_id}), election=Election.UNCLEAN)
+        self._change(live=frozenset({broker.broker_id}), imposed_leader=broker.broker_id)
         assert self._image.leader == broker.broker_id
         self._give_up()
 

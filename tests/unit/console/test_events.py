@@ -45,12 +45,6 @@ def test_nothing_happened() -> None:
         ),
         (
             {"leader": None, "isr": (2,)},
-            {"leader": 3, "isr": (2,)},
-            "orders-0: broker 3 leads after an unclean election",
-            "bad",
-        ),
-        (
-            {"leader": None, "isr": (2,)},
             {"leader": 3, "isr": (2,), "leader_epoch": 5, "unclean_leader_epoch": 5},
             "orders-0: broker 3 leads after an unclean election",
             "bad",

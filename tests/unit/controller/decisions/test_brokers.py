@@ -108,7 +108,6 @@ def test_a_copied_log_folder_is_refused() -> None:
     command = pb.RegisterBrokerCommand.FromString(cluster.last_command.register_broker.SerializeToString())
     command = pb.RegisterBrokerCommand(
         broker_id=2,
-        metadata_version=METADATA_VERSION,
         incarnation_id=b"i" * 16,
         log_dir_id=cluster.image.brokers[BrokerId(1)].log_dir_id,
         endpoints=[metadata_pb2.Endpoint(name="GRPC", host="h", port=1)],

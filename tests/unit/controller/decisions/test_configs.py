@@ -53,7 +53,7 @@ def test_what_has_no_configuration(resource: dict[str, Any], error: ErrorCode, w
     ("configs", "error", "words"),
     [
         ([{"name": "retention.ms", "value": "soon"}], ErrorCode.INVALID_CONFIG, "whole number"),
-        ([{"name": "retention.ms"}], ErrorCode.INVALID_REQUEST, "has no value"),
+        ([{"name": "retention.ms"}], ErrorCode.INVALID_REQUEST, "needs a value"),
         (
             [{"name": "min.compaction.lag.ms", "value": "2"}, {"name": "max.compaction.lag.ms", "value": "1"}],
             ErrorCode.INVALID_CONFIG,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -52,13 +53,10 @@ def live(active: tuple[int, ...], leaving: tuple[int, ...] = ()) -> LiveBrokers:
         # an empty ISR: the eligible leader replicas
         (partition(None, (), (2, 3)), Election.ONLINE, live((1, 3)), (), 3, (3,), (2,)),
         (partition(None, (), (2, 3)), Election.PREFERRED, live((1, 3)), (), 3, (3,), (2,)),
-        # nobody, unless an unclean election is requested
+        # nobody: even for an unclean election, the logs of several replicas are compared first
         (partition(1, (1,), (2,)), Election.ONLINE, live((3,)), (), None, (), (1, 2)),
-        (partition(1, (1,), (2,)), Election.UNCLEAN, live((3,)), (), 3, (3,), ()),
+        (partition(1, (1,), (2,)), Election.UNCLEAN, live((3,)), (), None, (), (1, 2)),
         (partition(None, (), (2,)), Election.UNCLEAN, live((2, 3)), (), 2, (2,), ()),
-        # unclean: the last leader, then the order of the assignment
-        (partition(None, (), (), last_known_leader=BrokerId(3)), Election.UNCLEAN, live((1, 2, 3)), (), 3, (3,), ()),
-        (partition(None, (), (), last_known_leader=BrokerId(3)), Election.UNCLEAN, live((2,)), (), 2, (2,), ()),
         # a broker that is shutting down still leads if there is no other
         (partition(2, (2,)), Election.PREFERRED, live((1, 3), (2,)), (2,), 2, (2,), ()),
     ],
@@ -80,6 +78,19 @@ def test_elections(
         after.check_follows(before)
     unclean = leader is not None and leader not in (*isr, *before.isr, *before.eligible_leader_replicas)
     assert after.recovering is unclean
+
+
+def test_the_only_replica_is_elected_uncleanly_without_a_comparison() -> None:
+    before = replace(partition(None, ()), replicas=ids(3))
+    assert PartitionChange(before, live((3,)), TopicConfig.resolve()).build() is None
+    after = PartitionChange(before, live((3,)), TopicConfig.resolve(), election=Election.UNCLEAN).build()
+    assert after is not None and (after.leader, after.isr, after.recovering) == (3, (3,), True)
+
+
+def test_without_logs_the_last_leader_is_the_best_guess_and_then_the_order_of_the_assignment() -> None:
+    before = partition(None, (), last_known_leader=BrokerId(3))
+    change = PartitionChange(before, live((1, 2, 3)), TopicConfig.resolve())
+    assert (change.likely_best(ids(1, 2, 3)), change.likely_best(ids(1, 2))) == (3, 1)
 
 
 def test_rule_1_no_leader_is_a_new_epoch_too() -> None:

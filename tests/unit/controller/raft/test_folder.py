@@ -170,7 +170,7 @@ def test_a_folder_from_before_the_first_release_is_refused_and_left_as_it_is() -
     with pytest.raises(DataFolderError, match="before Klamm's first release"):
         open_folder(disk)
     with pytest.raises(DataFolderError, match="before Klamm's first release"):
-        survey_controller(ControllerFolder(voter=Voter(NodeId(0)), path=FOLDER, disk=disk))
+        survey_controller(ControllerFolder(disk, FOLDER, "q", Voter(NodeId(0)), tuple(VOTERS)))
     assert {name: disk.read(FOLDER / name) for name in disk.names(FOLDER)} == before
 
 

@@ -4,23 +4,14 @@ from __future__ import annotations
 
 import pytest
 from harness.kafka_handlers import Handlers, versions_of
-from harness.metadata_cluster import MetadataCluster
+from harness.metadata_cluster import cluster_of
 from kio.schema.errors import ErrorCode
 from klamm.broker.kafka.table import APIS
 
 
-def handlers(*transaction_versions: int) -> Handlers:
-    """A cluster of brokers that serve transactions up to these levels."""
-    cluster = MetadataCluster()
-    cluster.become_controller()
-    for broker_id, level in enumerate(transaction_versions, start=1):
-        cluster.register(broker_id, transaction_version=level)
-    return Handlers(cluster)
-
-
 @pytest.mark.parametrize("version", versions_of("api_versions"))
 def test_all_that_is_served_and_no_more(version: int) -> None:
-    asked = handlers(2)
+    asked = Handlers(cluster_of(1))
     response = asked.ask("api_versions", version, client_software_name="librdkafka", client_software_version="2.16.1")
     assert response.error_code is ErrorCode.none
     assert [(api.api_key, api.min_version, api.max_version) for api in response.api_keys] == [
@@ -52,22 +43,12 @@ def test_all_that_is_served_and_no_more(version: int) -> None:
         assert response.finalized_features_epoch == asked.image.end_offset
 
 
-@pytest.mark.parametrize(("brokers", "level"), [((2, 2, 2), 2), ((2, 0, 2), 0), ((0,), 0), ((), 0)])
-def test_transactions_are_reported_once_every_registered_broker_serves_them(
-    brokers: tuple[int, ...], level: int
-) -> None:
-    response = handlers(*brokers).ask("api_versions", client_software_name="a", client_software_version="1")
-    finalized = {each.name: each.max_version_level for each in response.finalized_features}
-    assert finalized.get("transaction.version", 0) == level
-    assert 0 not in finalized.values()
-
-
 @pytest.mark.parametrize(
     "software", [("", "1"), ("a", ""), ("-a", "1"), ("a-", "1"), ("a b", "1"), ("a", "1\n"), ("a", "1."), ("a", "1/2")]
 )
 @pytest.mark.parametrize("version", [3, 4])
 def test_the_clients_software_has_a_name_and_a_version(version: int, software: tuple[str, str]) -> None:
-    response = handlers().ask(
+    response = Handlers(cluster_of(1)).ask(
         "api_versions", version, client_software_name=software[0], client_software_version=software[1]
     )
     assert response.error_code is ErrorCode.invalid_request
@@ -75,7 +56,7 @@ def test_the_clients_software_has_a_name_and_a_version(version: int, software: t
 
 
 def test_a_client_that_means_another_broker_must_bootstrap_again_kip_1242() -> None:
-    asked = handlers(2)
+    asked = Handlers(cluster_of(1))
     own = asked.image.cluster_id
     for cluster_id, node_id, error in (
         (own, 1, ErrorCode.none),

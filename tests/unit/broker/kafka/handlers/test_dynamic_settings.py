@@ -129,7 +129,7 @@ def test_a_dead_letter_topic_that_cannot_work_is_refused() -> None:
 
 
 def test_names_of_groups_and_their_number_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(configs._FREELY_NAMED, GROUP, configs._FREELY_NAMED[GROUP]._replace(count_max=1))
+    monkeypatch.setattr(configs, "GROUPS_WITH_SETTINGS_MAX", 1)
     handlers, values = broker(), {SESSION: "50000"}
     assert "did you mean" in alter(handlers, GROUP, "g", {"consumer.sesion.timeout.ms": "1"})
     resources = [change(GROUP, name, values) for name in ("", "x" * 1001, "a", "b")]
@@ -200,7 +200,7 @@ def test_outcomes_of_the_broker_and_of_the_controllers_keep_their_order() -> Non
         change(GROUP, "b", {SESSION: "1"}),
         change(LOGGER, "1", {}),
         *[change(GROUP, "twice", {SESSION: "1"})] * 2,
-        change(METRICS, "m", {"metrics": "*"}),
+        change(GROUP, "c", {SESSION: "50000"}),
     ]
     errors = [each.error_code.name for each in broker().ask("incremental_alter_configs", resources=wanted).responses]
     assert errors == ["none", "invalid_config", "none", "invalid_request", "invalid_request", "none"]
