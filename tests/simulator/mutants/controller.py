@@ -77,7 +77,17 @@ MUTANTS: Final = (
         "If no replica in the ISR is available, any other one is elected without a request.",
         "Rule 3: this loses acknowledged records.",
         (3, 7),
-        (rewrite(PartitionChange, "_elect", ("if self.election is Election.UNCLEAN:", "if True:")),),
+        (
+            rewrite(
+                PartitionChange,
+                "_elect",
+                (
+                    "if self.election is Election.UNCLEAN:",
+                    "if active := sorted(self.live.active & {*target.replicas}):",
+                ),
+                ("self._elect_unclean(target)", "target.impose(active[0])"),
+            ),
+        ),
         prefer=("kills",),
     ),
     Mutant(

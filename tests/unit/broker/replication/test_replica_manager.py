@@ -1163,7 +1163,7 @@ def test_a_transactional_batch_of_a_client_is_refused_and_one_in_the_leaders_log
         outcome = await produce(cluster, 1, **sent)
         assert (outcome.error, partition(cluster, 1).log.log_end_offset) == (ErrorCode.INVALID_TXN_STATE, 0)
         assert "no transactional id" in outcome.message
-        older = record_batch(timestamps=cluster.now_ms, **sent)  # as older brokers accepted it, without this check
+        older = record_batch(timestamps=cluster.now_ms, **sent)  # as a broker without this check accepts it
         partition(cluster, 1).log.append_as_leader(older, leader_epoch=LeaderEpoch(0), now_ms=cluster.now_ms)
         assert (await produce(cluster, 1)).base_offset == 1
         assert [partition(cluster, number).log.log_end_offset for number in (1, 2, 3)] == [2, 2, 2]

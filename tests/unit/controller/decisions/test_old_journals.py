@@ -34,7 +34,7 @@ def test_the_journals_hold_all_that_a_cluster_in_trouble_does() -> None:
     kinds = {Command.FromString(command).WhichOneof("command") for journal in read(JOURNALS) for command, _ in journal}
     assert kinds == {field.name for field in Command.DESCRIPTOR.oneofs_by_name["command"].fields} - {
         "unregister_broker",  # an operator's command; it affects a broker like its registration with a new data folder
-        # Newer than the journals.
+        # The recorded runs do not send these.
         "create_acls",
         "delete_acls",
         "alter_scram_credentials",
@@ -42,8 +42,6 @@ def test_the_journals_hold_all_that_a_cluster_in_trouble_does() -> None:
         "update_features",
         "set_broker_maintenance",
         "replica_conflict",
-        "complete_reassignments",
-        "elect_by_logs",
         "depose_leaders",
         "broker_file",
         "controller_file",
