@@ -70,8 +70,7 @@ class DataFolderError(RaftError):
 
 PRERELEASE_DATA: Final = (
     "the metadata was written by a development build from before Klamm's first release, and this version cannot read "
-    "it. Nothing was deleted. Run the build that wrote it, or start a new cluster with empty folders and copy the "
-    "topics over"
+    "it. Nothing was deleted. Run `klamm backup` with the build that wrote it, and `klamm restore` into a new cluster"
 )
 WAY_OUT: Final = (
     "If a majority of the controllers still has its data, this one can start empty and copy everything from the "

@@ -33,7 +33,7 @@ from .confinement import check_names, check_plain, check_tree
 from .scan import DamagedPart, IntactBatch, belongs_to, scan_file
 from .share_groups import ShareRow, snapshot_of
 
-VERSION: Final = 10
+VERSION: Final = 9
 """The format of the first release. Lower numbers are from development builds."""
 LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
 """They decide which records a topic keeps."""
@@ -474,6 +474,7 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
             raise KafkaConfigurationError(
                 f"{path} was written by another version of Klamm; use that version, or another directory"
             )
+        content.pop("client_metrics", None)  # backups may have this key, but Klamm has no such subscriptions
         topics = [
             ArchivedTopic(**{**topic, "lost": [Damage(*row) for row in topic["lost"]]})
             for topic in content.pop("topics")
