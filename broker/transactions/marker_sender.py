@@ -17,7 +17,7 @@ undecided for their readers, so nothing here gives up (KAFKA-9777, KAFKA-16352).
 
 A request may also be held back until the producer is in its next transaction. With protocol 2 that has another epoch.
 With protocol 1 it has the same one, and the leader compares the number of the decision, which is known only to the
-leader that wrote the marker (`log/producer_state.py`). So such a request names the leadership that it is meant for, and
+leader that wrote the marker (`producer_state.py`). So such a request names the leadership that it is meant for, and
 the partition is settled by the last leader that was asked.
 """
 
