@@ -431,7 +431,7 @@ class LocalCluster:
         """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
 
         :raises WaitTimeoutError: this took too long; the message has the last failed assertion
-        :raises TypeError: the check returned False, so it is a condition for `wait_until`
+        :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`
         """
         return eventually(check, timeout_s=timeout_s, what=what)
 

@@ -315,7 +315,7 @@ class Kit(Assertions):
         """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
 
         :raises WaitTimeoutError: this took too long; the message has the last failed assertion
-        :raises TypeError: the check returned False, so it is a condition for `wait_until`
+        :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`
         """
         __tracebackhide__ = True
         return self._client.waits.eventually(check, timeout_s, what)

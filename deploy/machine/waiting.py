@@ -51,8 +51,8 @@ def eventually(check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: st
     Any other exception ends the wait.
 
     :raises WaitTimeoutError: this took too long; the message has the last failed assertion
-    :raises TypeError: the check returned False, so it is a condition for `wait_until`; or it is async, and this thread
-        runs an event loop
+    :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`; or it is
+        async, and this thread runs an event loop
     """
     __tracebackhide__ = True
     return AssertionWait[T](check, timeout_s, what).run()
@@ -206,8 +206,10 @@ class AssertionWait(_Wait[T]):
     _RETRIED = (AssertionError,)
 
     def _is_over(self) -> bool:
-        if self._result is False:  # otherwise `eventually(lambda: a == b)` would pass without checking anything
-            raise TypeError("the check returned False; make it assert, or wait for a true result with `wait_until`")
+        # Otherwise `eventually(lambda: a == b)` or `eventually(topic.records)` would pass without checking anything.
+        if self._failure is None and self._result is not None and not self._result:
+            result = _SHORT.repr(self._result)
+            raise TypeError(f"the check returned {result}; make it assert, or wait for a true result with `wait_until`")
         return self._failure is None
 
 

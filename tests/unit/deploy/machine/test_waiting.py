@@ -89,13 +89,14 @@ def test_eventually_repeats_a_check_until_no_assertion_fails(wait: Callable[...,
 
 @both_eventually
 def test_eventually_awaits_an_async_check_and_returns_its_result(wait: Callable[..., Any]) -> None:
-    assert wait(AsyncMock(side_effect=[AssertionError(), []])) == []
+    assert wait(AsyncMock(side_effect=[AssertionError(), [7]])) == [7]
 
 
 @both_eventually
-def test_eventually_refuses_a_condition_that_is_false(wait: Callable[..., Any]) -> None:
+@pytest.mark.parametrize("result", [False, [], 0])
+def test_eventually_refuses_a_condition_that_is_false(wait: Callable[..., Any], result: object) -> None:
     with pytest.raises(TypeError, match="wait_until"):
-        wait(lambda: 1 == 2)
+        wait(lambda: result)
 
 
 @all_waits
