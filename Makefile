@@ -27,12 +27,13 @@ help:  ## list all targets
 
 # Installs the packages $(2) into the environment $(1). uv takes a fraction of pip's time, so it is tried first: the one on
 # the PATH, or else one that pip puts into $(VENV). It does not read pip's configuration, so it is given pip's index, and
-# is not used if that configuration allows no index or several. The editable install's warnings do not apply to Klamm.
+# is not used if that configuration has several indexes or restricts the packages.
+# The editable install's warnings do not apply to Klamm.
 define install
 	@config="$$($(PIP) config list)"; index="$$(echo "$$config" | sed -n "s/^[^=]*\.index-url='\(.*\)'/\1/p" | sort -u)"; \
 	if test -n "$$index"; then export UV_INDEX_URL="$${UV_INDEX_URL:-$$index}"; fi; \
 	uv="$$(command -v uv || echo $(BIN)/uv)"; \
-	{ ! echo "$$config" | grep -qE '\.(no-index|extra-index-url)=' && test "$$(echo "$$index" | wc -l)" -eq 1 && \
+	{ ! echo "$$config" | grep -qE '\.(no-index|extra-index-url|constraint|require-hashes|only-binary)=' && test "$$(echo "$$index" | wc -l)" -eq 1 && \
 	  { test -x "$$uv" || $(PIP) install --quiet --only-binary uv uv; } && \
 	  "$$uv" pip install --quiet --python $(1)/bin/python $(2); } >$(1)/uv.log 2>&1 || \
 	{ echo "Installing with pip, which is slower than uv"; PYTHONWARNINGS=ignore $(1)/bin/$(PIP_COMMAND) install --quiet $(2); }
@@ -130,7 +131,7 @@ mypy_for = @echo mypy --platform $(1); \
 # The generator of the gRPC code is optional, because it needs an old Python.
 check: dev  ## check style, types, layers and the generated gRPC code
 	@if test -z "$(GENERATOR_PYTHON)"; then echo "$(NO_GENERATOR), so the generated code is not checked."; else \
-	  before="$$(cat proto/*_pb2* | cksum)" && $(MAKE) --no-print-directory proto && test "$$before" = "$$(cat proto/*_pb2* | cksum)" || \
+	  before="$$(cat proto/*_pb2* | cksum)"; $(MAKE) --no-print-directory proto || exit 1; test "$$before" = "$$(cat proto/*_pb2* | cksum)" || \
 	  { echo "The generated code in proto/ was out of date. Commit the new files."; exit 1; }; fi
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .

@@ -42,6 +42,7 @@ def test_an_environment_that_could_not_be_made_is_not_taken_for_one_the_next_tim
         ("global.index-url='https://example.org/simple'", 0, ["uv https://example.org/simple"]),
         ("global.index-url='https://example.org/a'\n:env:.index-url='https://example.org/b'", 0, ["pip"]),
         ("global.extra-index-url='https://example.org/simple'", 0, ["pip"]),
+        (":env:.constraint='pins.txt'", 0, ["pip"]),
         ("install.no-index='true'", 0, ["pip"]),
     ],
 )
