@@ -418,6 +418,7 @@ def test_a_console_whose_port_is_in_use() -> None:
             listen("127.0.0.1", port)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
     monkeypatch.setenv("_KLAMM_COMPLETE", f"complete_{shell}")

@@ -120,6 +120,7 @@ def test_offsets_of_a_topic_and_of_a_group(cluster: FakeCluster) -> None:
     assert deleted.stdout == f"Deleted the offsets of group readers for 1 partition on {where}.\n", deleted.stderr
 
 
+@pytest.mark.slow
 def test_a_group_reads_several_topics_and_commits_only_what_it_has_printed(cluster: FakeCluster) -> None:
     klamm("topics", "create", "offers", "-p", "1", cluster=cluster)
     for topic in ("orders", "offers"):
@@ -140,6 +141,7 @@ def test_headers_may_repeat_and_separators_be_anything(cluster: FakeCluster) -> 
     assert refused.exit_code == 2 and "--key-separator" in refused.stderr
 
 
+@pytest.mark.slow
 def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(b"".join(b"%d\n" % number for number in range(20)))

@@ -415,6 +415,7 @@ def test_kafka_pythons_names() -> None:
     assert KafkaConsumer is Consumer
 
 
+@pytest.mark.slow
 def test_importing_the_sdk_does_not_import_grpc() -> None:
     program = "import sys, klamm.client; sys.exit('grpc' in sys.modules or 'rich' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False, timeout=60).returncode == 0

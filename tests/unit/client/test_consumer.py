@@ -616,6 +616,7 @@ def test_a_seek_to_the_beginning_does_not_wait_for_a_partition_without_a_leader(
     run(body, records=3)
 
 
+@pytest.mark.slow
 def test_a_partition_without_a_leader_is_asked_for_ever_more_seldom_though_others_are_read() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.create_topic("other")

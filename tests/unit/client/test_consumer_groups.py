@@ -141,6 +141,7 @@ def test_two_share_and_one_takes_over_where_the_other_left_off(strategy: str) ->
     run(body)
 
 
+@pytest.mark.slow
 def test_a_restart_goes_on_at_the_committed_offset_and_a_new_group_reads_everything() -> None:
     async def body(world: World) -> None:
         first = await world.consumer("orders")
@@ -176,6 +177,7 @@ def test_auto_commit_covers_what_poll_gave_out_before_and_no_more() -> None:
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 def test_an_auto_commit_never_comes_after_a_newer_commit() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders", auto_commit_interval_ms=0, max_poll_records=1)
@@ -821,6 +823,7 @@ def test_a_commit_during_a_rebalance_fails_and_may_be_tried_again_after_it() -> 
     run(body, partitions=1)
 
 
+@pytest.mark.slow
 def test_kip_345_a_static_member_comes_back_to_its_partitions_without_a_rebalance() -> None:
     async def body(world: World) -> None:
         one = await world.consumer("orders", group_instance_id="one")

@@ -204,6 +204,7 @@ class Unaddable(int):
         raise KeyboardInterrupt
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 @pytest.mark.parametrize("sent_before", [0, 2], ids=["a new batch", "an open batch"])
 @pytest.mark.parametrize("what", ["flush", "send", "get", "wait"])

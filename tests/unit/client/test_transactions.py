@@ -770,6 +770,7 @@ def test_offsets_can_be_sent_for_a_consumer_elsewhere() -> None:
     run(body)
 
 
+@pytest.mark.slow
 def test_a_rebalance_repeats_the_transaction_without_an_error() -> None:
     async def body(world: World) -> None:
         producer = await world.producer()

@@ -203,6 +203,7 @@ def assert_nothing_is_lost(text: str, imports: dict[str, str]) -> None:
     assert from_descriptor.normalized == check(schema(forms.normalized, imports)).normalized == forms.normalized
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLES)
 def test_a_text_in_the_usual_layout_is_stored_as_it_is(name: str) -> None:
     assert check(schema(f"// a comment\n{SAMPLES[name]}")).stored == SAMPLES[name]
@@ -219,6 +220,7 @@ def real_files() -> list[tuple[Path, Path]]:
     return [each for each in found if "KLAMM_SCHEMA_EXAMPLES" in os.environ or each[1].name in some]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("root", "path"), real_files(), ids=lambda path: path.name)
 def test_real_files_lose_nothing(root: Path, path: Path, tmp_path: Path) -> None:
     folders = [f"-I{root}", f"-Iklamm/proto={root}", f"-I{STANDARD}"]

@@ -119,6 +119,7 @@ def test_where_everybody_may_do_what_has_no_acl_the_names_of_nodes_may_differ_in
         assert (own.impostors(NodeRole.CONTROLLER) is not None) is is_open
 
 
+@pytest.mark.slow
 def test_where_nodes_are_super_users_a_client_with_another_number_is_no_node() -> None:
     settings = {"security.protocol": "SSL"} | stores("host-1") | REQUIRED
     properties = {prefix_of(NodeRole.CONTROLLER) + key: value for key, value in settings.items()}
@@ -220,12 +221,14 @@ def test_what_no_node_may_ask_for_stays_refused() -> None:
     assert outcomes(own, own, command=Command(become_controller={})) == [DENIED]
 
 
+@pytest.mark.slow
 def test_a_server_must_have_a_trusted_certificate_for_its_host() -> None:
     caller = network("SASL_SSL", login() | stores(None))
     for settings in (stores(host="elsewhere"), stores(issuer=OTHER_CA)):
         assert outcomes(network("SASL_SSL", login() | settings), caller) == [NO_CONNECTION]
 
 
+@pytest.mark.slow
 def test_without_endpoint_identification_a_trusted_certificate_may_name_any_host() -> None:
     """From the first call on: a new controller that gets no answer believes that the quorum is new, too."""
     caller = network("SASL_SSL", login() | stores(None) | {"ssl.endpoint.identification.algorithm": ""})

@@ -84,6 +84,7 @@ def test_a_kafka_request_has_no_more_entries_than_rights_explain(tmp_path: Path)
     run_as_a_broker_does(main())
 
 
+@pytest.mark.slow
 def test_a_fetch_session_does_not_grow_beyond_the_limit_of_its_client() -> None:
     def fetch(session_id: int, epoch: int, numbers: range) -> ErrorCode:
         wanted = [FetchPartition("t", None, number, -1, 0, -1, 1) for number in numbers]

@@ -139,6 +139,7 @@ def test_nth_counts_requests_that_another_fault_has_ended(run: Callable[[Test], 
     run(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [3, 8, 12])
 def test_an_error_is_for_the_selected_partition_or_for_all(run: Callable[[Test], None], version: int) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:

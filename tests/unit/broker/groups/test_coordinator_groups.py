@@ -611,6 +611,7 @@ def test_a_record_that_names_a_member_twice_is_passed_over() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_others_have_their_turn_while_many_groups_are_described() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         names = [f"g{number}" for number in range(5_000)]

@@ -349,6 +349,7 @@ def test_offsets_of_a_simple_group_expire_each_after_its_own_commit() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_offsets_of_an_empty_group_expire_together_once_it_is_empty_long_enough() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
         coordinator = under_test.coordinator

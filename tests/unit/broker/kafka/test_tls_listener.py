@@ -286,6 +286,7 @@ def test_any_certificate_of_the_trust_store_is_an_anchor(authority: CertificateA
     run(test, ListenerSecurity(TlsConfig(TlsFiles((key_store(authority),), (ann,)), ssl.CERT_REQUIRED)))
 
 
+@pytest.mark.slow
 def test_only_the_chosen_cipher_suites_are_served(authority: CertificateAuthority) -> None:
     async def is_served(port: int, version: ssl.TLSVersion) -> bool:
         tls = client_tls(authority)

@@ -328,6 +328,7 @@ def test_a_log_comes_back_on_a_full_disk(disk: FakeFileSystem, log: PartitionLog
     assert content(again) == content(log)
 
 
+@pytest.mark.slow
 def test_a_short_index_that_is_left_of_a_full_disk_is_not_taken_for_a_whole_one(disk: FakeFileSystem) -> None:
     """A short index would hide the newest records from searches by time, and retention would delete them early."""
     config = LogConfig(index_interval_bytes=100)

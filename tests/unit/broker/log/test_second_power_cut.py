@@ -49,6 +49,7 @@ def test_a_record_that_recovery_cut_off_does_not_come_back(fails: bool) -> None:
         assert known.startswith(content(log)), f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_what_recovery_cut_off_does_not_come_back_below_the_recovery_point() -> None:
     """The next append begins a new segment, so that nothing is written to the one that was cut."""
     for seed in SEEDS:
@@ -83,6 +84,7 @@ def test_what_a_killed_process_cut_off_does_not_come_back() -> None:
         assert content(log) == known, f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_an_aborted_transaction_that_a_killed_process_cut_off_does_not_come_back() -> None:
     """Otherwise consumers with read_committed would miss the committed records that took its offsets."""
     for seed in SEEDS:

@@ -192,6 +192,7 @@ def test_a_follower_whose_disk_is_full_still_learns_what_it_may_delete() -> None
     simulated(test)
 
 
+@pytest.mark.slow
 def test_rule_36_a_follower_behind_a_start_that_nothing_explains_waits_for_delete_records() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, replicas=(1, 2), segment_bytes=SEGMENT_BYTES, min_insync_replicas="1")
@@ -210,6 +211,7 @@ def test_rule_36_a_follower_behind_a_start_that_nothing_explains_waits_for_delet
     simulated(test)
 
 
+@pytest.mark.slow
 def test_rule_36_a_follower_takes_over_from_a_leader_that_has_lost_its_first_records_and_gives_them_back() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await created(cluster, segment_bytes=SEGMENT_BYTES)
@@ -251,6 +253,7 @@ def test_rule_36_after_an_unclean_election_the_records_are_set_aside(caplog: pyt
     assert "committed_records_set_aside partition=t-0 from=2 to=5" in caplog.messages
 
 
+@pytest.mark.slow
 def test_rule_36_a_replica_without_room_for_the_copy_keeps_its_log_and_says_so() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await unclean_election(cluster, lambda: leave(cluster, RESERVE + 100, [1]))

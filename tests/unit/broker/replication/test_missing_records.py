@@ -129,6 +129,7 @@ def reports_a_loss(cluster: ReplicaWorld) -> bool:
     return any(kind == ProblemKind.RECORDS_LOST for number in (1, 2, 3) for kind, _, _ in faults(cluster, number))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hit", [(1, 2, 3), (1, 2)])
 def test_rule_40_segments_alone_keep_their_records(hit: tuple[int, ...]) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -141,6 +142,7 @@ def test_rule_40_segments_alone_keep_their_records(hit: tuple[int, ...]) -> None
     simulated(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
 def test_rule_40_logs_that_are_all_set_aside_do_not_pass_for_empty(hit: tuple[int, ...], is_lost: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -166,6 +168,7 @@ def test_rule_40_the_last_replica_in_sync_keeps_its_segments_or_reports_a_loss(a
     simulated(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
 def test_rule_40_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, ...], is_lost: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
@@ -218,6 +221,7 @@ def keep_only_segments(cluster: ReplicaWorld, number: int, within: str = "/") ->
             disk.overwrite(path, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("within", ["/", "/t-0/"])  # the checkpoints of the data folder are lost too, or not
 @pytest.mark.parametrize("count", [1, 2, 3])
 @pytest.mark.parametrize("starts", [(1,), (1, 2), (2, 1), (1, 1, 2)])

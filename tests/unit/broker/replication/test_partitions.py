@@ -97,6 +97,7 @@ def test_a_leader_whose_log_could_only_be_made_later_serves_the_followers_that_a
     simulated(test)
 
 
+@pytest.mark.slow
 def test_others_have_their_turn_while_many_logs_are_made_later(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         found = manager(cluster, 1).partitions

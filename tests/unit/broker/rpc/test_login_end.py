@@ -233,6 +233,7 @@ def test_a_producer_that_never_retries_loses_nothing_when_its_login_ends(
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("calls_late_callbacks", [False, True], ids=["gRPC", "test cluster"])
 def test_no_call_inherits_the_later_login_of_a_stream_that_had_ended(
     calls_late_callbacks: bool, tmp_path: Path
@@ -361,6 +362,7 @@ def test_a_producer_loses_nothing_when_a_quota_holds_it_back_beyond_its_login(
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("held_by", ["a request that never comes", "a stream that is silent"])
 def test_the_connection_of_a_call_that_outlives_its_password_is_closed(held_by: str, tmp_path: Path) -> None:
     """Otherwise whoever once had the password could keep all calls of the user busy."""

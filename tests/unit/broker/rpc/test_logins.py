@@ -151,6 +151,7 @@ def produce_and_read(address: str, **security: Any) -> None:
         assert next(consumer).value == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_the_sdk_logs_in_and_all_its_calls_have_a_user(mechanism: str, tmp_path: Path) -> None:
     async def test(served: Served) -> None:
@@ -160,6 +161,7 @@ def test_the_sdk_logs_in_and_all_its_calls_have_a_user(mechanism: str, tmp_path:
     run(tmp_path, SASL, test)
 
 
+@pytest.mark.slow
 def test_users_of_an_identity_provider_have_no_password(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     provider = IdentityProvider()
     monkeypatch.setattr(KeySet.__init__, "__defaults__", (lambda _: provider.key_set, time.monotonic))
@@ -207,6 +209,7 @@ def test_a_first_login_that_cannot_be_finished_is_not_taken_for_a_wrong_one(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_the_sdk_speaks_tls(tmp_path: Path) -> None:
     authority = CertificateAuthority.create("Test CA", time.time())
     (tmp_path / "ca.pem").write_bytes(authority.certificate)

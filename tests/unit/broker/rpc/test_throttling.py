@@ -146,6 +146,7 @@ def test_quiet_producers_have_their_turn_beside_kafka_clients_that_never_leave_t
     run_virtual(main)
 
 
+@pytest.mark.slow
 def test_small_requests_in_a_row_need_one_turn_and_the_quota_holds() -> None:
     """A stream reads a request when the one before has begun. The client's time for all of them runs meanwhile."""
 

@@ -157,6 +157,7 @@ def test_a_marker_whose_answer_was_lost_is_sent_again() -> None:
     sending(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error",
     [

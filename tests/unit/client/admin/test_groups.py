@@ -256,6 +256,7 @@ def test_klamm_groups_reset_offsets(
     assert found == printed == dict(enumerate(expected))
 
 
+@pytest.mark.slow
 def test_klamm_groups_reset_offsets_of_some_partitions(cluster: FakeCluster, admin: Admin) -> None:
     admin.alter_consumer_group_offsets("g", {P0: 5, P1: 5})
     shift = ["groups", "reset-offsets", "g", "--shift-by", "-3", "--execute"]
@@ -309,6 +310,7 @@ def test_a_removal_whose_answer_was_lost_has_succeeded(cluster: FakeCluster, adm
         admin.delete_consumer_groups(["g"])
 
 
+@pytest.mark.slow
 def test_klamm_consume_in_a_group_of_more_than_there_are_partitions_ends_when_the_others_are_there(
     cluster: FakeCluster,
 ) -> None:

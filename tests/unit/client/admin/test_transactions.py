@@ -117,6 +117,7 @@ def test_the_command_line_does_not_advise_to_abort_what_is_committed(cluster: Fa
     assert "klamm status" in shown and "klamm transactions abort" not in shown
 
 
+@pytest.mark.slow
 def test_the_command_line_aborts_what_hangs_and_nothing_else(cluster: FakeCluster, dead: Producer) -> None:
     producer_id = str(cluster.transactions.by_id["billing"].producer_id)
     where = ("--topic", "orders", "--partition", "1", "--producer-id", producer_id)
@@ -130,6 +131,7 @@ def test_the_command_line_aborts_what_hangs_and_nothing_else(cluster: FakeCluste
     assert again.exit_code == 1 and "has no open transaction in" in again.stderr
 
 
+@pytest.mark.slow
 def test_a_transaction_whose_owner_may_not_be_seen_does_not_count_as_hanging(
     cluster: FakeCluster, admin: Admin, dead: Producer
 ) -> None:
@@ -171,6 +173,7 @@ def values(cluster: FakeCluster, *options: str) -> list[str]:
     return sorted(shown.stdout.split())
 
 
+@pytest.mark.slow
 def test_produce_writes_all_lines_or_none(cluster: FakeCluster) -> None:
     written = klamm("produce", "orders", "--transactional", cluster=cluster, stdin=b"a\nb\nc\n")
     assert (written.exit_code, written.stderr) == (0, "Wrote 3 records to orders.\n")

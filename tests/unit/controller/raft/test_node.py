@@ -41,6 +41,7 @@ from simulator.worlds.quorum import LogMachine
 from unit.controller.raft.raft_quorum import NO_HEARTBEATS, QUICK, Quorum, run_quorum
 
 
+@pytest.mark.slow
 def test_commands_are_applied_on_every_node_and_answered(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()
@@ -61,6 +62,7 @@ def test_commands_are_applied_on_every_node_and_answered(tmp_path: Path) -> None
     run_quorum(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_the_version_of_all_is_that_of_the_oldest_once_all_were_heard(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start(0, 1, decision_version=7)
@@ -601,6 +603,7 @@ def test_neither_an_election_nor_a_commit_waits_for_a_heartbeat_or_for_silence(t
     run_quorum(tmp_path, test, config=NO_HEARTBEATS)
 
 
+@pytest.mark.slow
 def test_the_connection_to_a_leader_breaks_and_its_silence_is_not_waited_for(tmp_path: Path) -> None:
     async def test(quorum: Quorum) -> None:
         await quorum.start()

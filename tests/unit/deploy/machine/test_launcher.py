@@ -184,6 +184,7 @@ def test_what_the_launcher_refuses_is_started_without_it(launcher: SharedLaunche
         assert launcher.start(COMMAND, tmp_path / "missing", ENVIRONMENT, log) is None
 
 
+@pytest.mark.slow
 def test_a_program_may_have_thousands_of_open_files(launcher: SharedLauncher, tmp_path: Path) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < 2048:

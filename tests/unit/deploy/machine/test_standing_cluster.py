@@ -68,6 +68,7 @@ def _start(cluster: StandingCluster) -> None:
     cluster._start_nodes(cluster.layout.nodes, timeout_s=10)
 
 
+@pytest.mark.slow
 def test_a_loaded_cluster_finds_its_processes(clusters: Clusters) -> None:
     first = clusters.create()
     _start(first)
@@ -153,6 +154,7 @@ def test_kafka_port_in_use_starts_nothing(clusters: Clusters) -> None:
         _start(cluster)
 
 
+@pytest.mark.slow
 def test_failed_start_leaves_nothing_running(clusters: Clusters) -> None:
     cluster = clusters.create()
     state = json.loads(state_path(clusters.folder).read_text(encoding="utf-8"))

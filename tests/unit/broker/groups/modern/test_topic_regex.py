@@ -81,6 +81,7 @@ def test_what_stops_a_backtracking_engine_costs_nothing(pattern: str) -> None:
     assert TopicRegex(pattern).matching(["a" * 249 for _ in range(100)]) == frozenset()
 
 
+@pytest.mark.slow
 def test_what_costs_too_much_is_refused() -> None:
     with pytest.raises(InvalidTopicRegexError, match="too long"):
         TopicRegex(COSTLY).matching(random_names(1_000))

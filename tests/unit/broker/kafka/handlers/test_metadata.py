@@ -249,6 +249,7 @@ def described(schema: Any, version: int, cluster: MetadataCluster, topic: TopicI
     )
 
 
+@pytest.mark.slow
 def test_what_was_encoded_holds_until_the_topic_or_the_brokers_change() -> None:
     cluster = cluster_of(1, 2)
     for name in ("a", "b"):

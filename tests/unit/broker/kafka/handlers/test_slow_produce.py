@@ -90,6 +90,7 @@ def begun(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
     return event
 
 
+@pytest.mark.slow
 def test_a_partition_named_twice_keeps_its_order(tmp_path: Path) -> None:
     """The second batch needs no preparation, but the first one in the same request does."""
 

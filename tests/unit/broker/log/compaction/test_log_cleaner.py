@@ -706,6 +706,7 @@ def test_a_stop_during_a_cleaning_waits_for_the_thread_and_leaves_the_log_whole(
     check_invariants(again.log)
 
 
+@pytest.mark.slow
 def test_reads_go_on_while_a_log_is_cleaned() -> None:
     disk = filled()
     disk.flush()
@@ -724,6 +725,7 @@ def test_reads_go_on_while_a_log_is_cleaned() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_batch_as_large_as_a_segment_is_cleaned() -> None:
     disk = CleanedDisk(config=replace(COMPACTED, segment_bytes=1 << 20))
     big = keyed_batch([(b"key-%d" % index, b"x" * 100) for index in range(5_000)])

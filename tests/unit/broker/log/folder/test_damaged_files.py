@@ -754,6 +754,7 @@ def test_rule_40_a_young_log_gets_its_topic_id_back_from_its_state_file() -> Non
     assert disk.contents()["/data/t-0/partition.metadata"] == written
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stop", STOPS)
 def test_rule_24_a_topic_id_that_an_operator_has_written_counts_if_the_cluster_has_it(stop: str) -> None:
     expected, disk = content(opened(stopped(stop)).logs[KEY]), stopped(stop)

@@ -67,6 +67,7 @@ def test_rule_36_a_copy_is_kafkas_segment_files_in_a_folder_that_kafka_ignores()
     assert again.bytes_of(entry) == folder.bytes_of(entry)
 
 
+@pytest.mark.slow
 def test_rule_36_wherever_a_copy_is_killed_it_is_whole_or_absent_and_is_made_only_once() -> None:
     for changes in count():
         folder = Folder()

@@ -87,6 +87,7 @@ def test_some_metrics_by_name() -> None:
     run(Node(), test)
 
 
+@pytest.mark.slow
 def test_other_tasks_run_while_a_large_response_is_made() -> None:
     node = Node()
     node.partitions = 50_000
