@@ -123,7 +123,7 @@ class KafkaConfig:
         _INT_MAX,
         parse_int(minimum=0, maximum=_INT_MAX),
         "The number of Kafka connections that may be open at the same time. Further connections are closed at once. "
-        "With listener.name.NAME. before it, it limits one listener.",
+        "With the prefix listener.name.NAME., it limits one listener.",
     )
     connections_per_ip_max: int = setting(
         "max.connections.per.ip",
@@ -144,8 +144,8 @@ class KafkaConfig:
         "max.connection.creation.rate",
         _INT_MAX,
         parse_int(minimum=1, maximum=_INT_MAX),
-        "How many Kafka connections per second the broker accepts. Those beyond it wait for their turn. With "
-        "listener.name.NAME. before it, it limits one listener. Limits for single addresses are quotas: "
+        "How many Kafka connections per second the broker accepts. Those beyond it wait for their turn. With the "
+        "prefix listener.name.NAME., it limits one listener. Limits for single addresses are quotas: "
         "connection_creation_rate.",
     )
     unauthenticated_per_ip_max: int = same_setting(GrpcLimits, "unauthenticated_per_ip_max")

@@ -125,7 +125,7 @@ class ControllerConfig:
         None,
         parse_voters,
         "All controllers of the quorum, including this one, as a comma-separated list of id@host:port. Once "
-        "controllers were added or removed, the list only shows the way to the quorum.",
+        "controllers were added or removed, the list is only used to find the quorum.",
         convert=_voters_by_id,
     )
     bootstrap: tuple[Address, ...] = setting(

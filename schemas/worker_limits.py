@@ -31,7 +31,7 @@ def can_fork() -> bool:
 
 
 def confine(parent_pid: int) -> None:
-    """Returns in the process that is to do the work. Call it before any thread starts."""
+    """Returns in the process that will do the work. Call it before any thread starts."""
     if not can_fork():
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the parent
         threading.Thread(target=_watch_from_inside, args=(parent_pid,), daemon=True).start()

@@ -108,7 +108,7 @@ class _Delivery:
 
 
 class LeaderMarkerSender:
-    """Implements `MarkerSender`. Lives on one event loop; `close` ends every delivery without a word."""
+    """Implements `MarkerSender`. Lives on one event loop; `close` ends every delivery silently."""
 
     def __init__(self, broker_id: BrokerId, writer: MarkerWriter, peers: Peers) -> None:
         """`writer` serves the partitions that this broker leads itself."""

@@ -13,13 +13,13 @@ class ShareOffsets(NamedTuple):
     offset is the stored one. It is None only if the partition has had no leader since the group subscribed.
     """
 
-    start_offset: int | None  # every record below it is accepted or given up
+    start_offset: int | None  # every record below it is accepted or archived
     end_offset: int | None = None  # the high watermark, or the last stable offset under read_committed
     lag: int | None = None  # not final yet: the sum of the next four
     waiting: int = 0  # could be delivered now
     in_work: int = 0
     delayed: int = 0  # in the pause before their next attempt
-    archiving: int = 0  # given up, but their dead letters are not written yet
+    archiving: int = 0  # failed for the last time, but their dead letters are not written yet
     attempts: tuple[int, ...] = ()  # at index n: how many that are not final have been delivered n + 1 times
     problem: str = ""  # why dead letters cannot be written
 
@@ -29,7 +29,7 @@ class ShareRecordState(IntEnum):
 
     AVAILABLE = 0
     ACKNOWLEDGED = 2
-    ARCHIVING = 3  # given up, and on its way to the dead-letter topic
+    ARCHIVING = 3  # failed for the last time, and on its way to the dead-letter topic
     ARCHIVED = 4
 
 

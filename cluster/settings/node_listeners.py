@@ -57,7 +57,7 @@ def protect_nodes(
                 if protocol.startswith("SASL"):
                     settings[JAAS_CONFIG] = _login(found, role, name, remarks, is_sole_voter=is_sole_voter)
                 found |= {f"{prefix_of(role)}{key}": value for key, value in settings.items()}
-        if NodeRole.BROKER in listeners and not is_protected(found, NodeRole.BROKER) and _denies_strangers(found):
+        if NodeRole.BROKER in listeners and not is_protected(found, NodeRole.BROKER) and _denies_anonymous(found):
             copy_protection(found, NodeRole.CONTROLLER, NodeRole.BROKER)  # Klamm's port for brokers asks no ACL
     for key in list(found):
         is_copy = key.startswith(tuple(map(prefix_of, NodeRole)))
@@ -101,7 +101,7 @@ def _modules(found: Mapping[str, str], key: str) -> tuple[LoginModule, ...]:
         raise KafkaConfigurationError(f"{key}: {error}") from None
 
 
-def _denies_strangers(found: Mapping[str, str]) -> bool:
+def _denies_anonymous(found: Mapping[str, str]) -> bool:
     """True if ACLs keep those without a login from posing as a broker, also at a listener without protection."""
     is_open = found.get("allow.everyone.if.no.acl.found", "").lower() == "true"
     return bool(found.get("authorizer.class.name")) and not is_open and ANONYMOUS not in found.get("super.users", "")

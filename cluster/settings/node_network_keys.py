@@ -37,7 +37,7 @@ class NodeNetworkConfig:
         None,
         parse_text,
         "If nodes run on several machines: the PEM file with this node's private key, its certificate, and the "
-        "certificates of those who issued it. Nodes then encrypt what they say to each other, and prove who they are "
+        "certificates of those who issued it. Nodes then encrypt the traffic between them, and prove who they are "
         "([security/index.md](../security/index.md)). The file is read again when it changes.",
     )
     key_password: str | None = setting(

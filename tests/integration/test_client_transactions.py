@@ -63,7 +63,7 @@ def test_t36_each_record_is_processed_once_and_in_order_whatever_is_killed() -> 
     with LocalCluster(brokers=3, controllers=3) as cluster:
         fill(cluster)
         servers = cluster.bootstrap_servers
-        kills = [RECORDS // 4, RECORDS // 2]  # after so many records, the leader of a partition is killed
+        kills = [RECORDS // 4, RECORDS // 2]  # after this many records, the leader of a partition is killed
         down: int | None = None
         with (
             Consumer("orders", bootstrap_servers=servers, group_id="g", auto_offset_reset="earliest") as consumer,

@@ -136,7 +136,7 @@ def test_a_subject_is_registered_evolved_and_deleted(cluster: LocalCluster, regi
         await visitor.send("/schemas/delete", subject=name, confirmation=name)
         assert "There is no such subject" in await visitor.read("/schemas", name=name)
         assert f"{name} deleted" in await visitor.read("/schemas", name=name, deleted="on")
-        assert "Delete this subject for good" in await visitor.read("/schemas/subject", name=name)
+        assert "Delete this subject permanently" in await visitor.read("/schemas/subject", name=name)
         await visitor.send("/schemas/delete", subject=name, confirmation=name, permanent="yes")
         assert (await visitor.client.get("/schemas/subject", params={"name": name})).status_code == 404
 

@@ -94,7 +94,7 @@ def _wrong_size(request: ConsumerGroupHeartbeatRequest) -> str | None:
 def check_epoch(member: ConsumerGroupMember, received: int, owned: Partitions | None) -> Refusal:
     """Accepts the member's current epoch, and the previous one if the answer with the current one may have been lost.
 
-    Epoch 0 is always accepted: a fenced member has given up its partitions and joins again (KAFKA-19233).
+    Epoch 0 is always accepted: a fenced member has revoked its partitions and joins again (KAFKA-19233).
     """
     if received in (JOIN_EPOCH, member.member_epoch):
         return None

@@ -9,8 +9,8 @@
 A task is active in one member at most, and a process has it in one member at most, because all threads of a process
 share the task's directory. A member holds a task until its own heartbeat no longer reports it, or it is fenced.
 
-A standby task that must become active in the same member is not given up first. It goes on until the active task is
-free, and then changes its role, so that even state in memory is kept.
+A standby task that must become active in the same member is not revoked first. It keeps running until the active task
+is free, and then changes its role, so that even state in memory is kept.
 """
 
 from __future__ import annotations

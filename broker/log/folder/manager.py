@@ -329,11 +329,11 @@ class LogManager:
         """Removes the logs that have the key or the name of a new one. :raises KafkaStorageError: the disk failed."""
         if key in self.logs:  # somebody has copied or renamed its folder
             self.set_aside(key)
-        namesake = self.logs.key_of(name)
-        if namesake in self._undeleted:
-            self.delete(namesake)
-        elif namesake is not None:  # from a deleted topic with the same name
-            self.set_aside(namesake)
+        same_name = self.logs.key_of(name)
+        if same_name in self._undeleted:
+            self.delete(same_name)
+        elif same_name is not None:  # from a deleted topic with the same name
+            self.set_aside(same_name)
 
     def _forget_offsets(self, name: TopicPartition) -> None:
         if self.checkpointer.files.names(name):  # an earlier log of this name
@@ -619,12 +619,12 @@ class LogManager:
         self.short_logs = find_short_logs(self.logs, known, set_aside, clean=self.was_clean)
         self.was_wiped = self.was_clean and not self.checkpointer.files.has_any_file  # `rm *` leaves the markers
         # A clean stop notes every log, so any other has come from a disk whose checkpoint is gone.
-        has_strangers = (
+        has_unlisted_logs = (
             self.was_clean
             and bool(self.claim.properties.siblings)
             and any(log.size_bytes and log.topic_partition not in known.recovery_points for log in self.logs.values())
         )
-        if self.short_logs or self.was_wiped or has_strangers:
+        if self.short_logs or self.was_wiped or has_unlisted_logs:
             self.previous_broker_epoch = self.killed_broker_epoch = None
         noted = self.logs.noted_high_watermarks
         for log in self.logs.values():

@@ -60,7 +60,7 @@ from .producer_entry import ProducerEntry as ProducerEntry  # re-exported for co
 
 BATCHES_RETAINED: Final = 5
 PRODUCERS_MAX: Final = 100_000
-"""Of one partition. So many new ones do not come in the minutes for which a client sends a batch again."""
+"""Per partition. Far fewer new producers arrive in the few minutes for which a client retries a batch."""
 NO_PRODUCER: Final = -1
 """For `forgotten_up_to`: this log knows every producer that ever wrote to it."""
 ANY_PRODUCER: Final = 2**63 - 1

@@ -90,7 +90,8 @@ class MechanismConfig:
         "connections.max.reauth.ms",
         0,
         parse_int(minimum=0),
-        "How long a login is valid. Clients log in again on the same connection before. With 0, there is no limit.",
+        "How long a login is valid. Clients log in again on the same connection before it expires. With 0, there is "
+        "no limit.",
     )
     jaas: str | None = setting(
         JAAS_CONFIG,
@@ -129,7 +130,7 @@ class SaslConfig:
         "connection.failed.authentication.delay.ms",
         100,
         parse_int(minimum=0, maximum=10_000),
-        "How long a client waits for the answer that its login has failed, so that guessing passwords takes long.",
+        "How long the broker delays its response to a failed login, to slow down password guessing.",
     )
     lifetimes_ms: Mapping[str, int] = derived_from(MechanismConfig, default_factory=dict)  # by mechanism; 0: no limit
     allows_plain_without_tls: bool = setting(

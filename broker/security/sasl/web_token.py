@@ -59,13 +59,14 @@ class ClaimRules:
         "sasl.oauthbearer.allow.unverified.issuer",
         False,
         parse_bool,
-        "Whether the expected issuer may be left out. Then every issuer that shares the keys can make users.",
+        "Whether the expected issuer may be left out. Then any issuer that shares the keys can create logins.",
     )
     allows_any_audience: bool = setting(
         "sasl.oauthbearer.allow.unverified.audience",
         False,
         parse_bool,
-        "Whether the expected audience may be left out. Then tokens for any other program are good here, too.",
+        "Whether the expected audience may be left out. Then tokens that were issued for any other program are "
+        "accepted too.",
     )
 
     @property

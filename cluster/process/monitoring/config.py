@@ -31,8 +31,8 @@ class MonitoringConfig:
         "http.listener",
         _DEFAULT_LISTENER,
         _parse_listener,
-        "Where the node serves /metrics for Prometheus, /healthz and /readyz, as host:port. Whoever reaches it can "
-        "read the names of topics and groups. `none` switches it off. See "
+        "Where the node serves /metrics for Prometheus, /healthz and /readyz, as host:port. Anyone who reaches it "
+        "can read the names of topics and groups. `none` switches it off. See "
         "[operations/monitoring.md](../operations/monitoring.md).",
     )
     must_listen: bool = False  # False: the address is only a default, and the node also starts without it

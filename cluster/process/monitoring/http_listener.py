@@ -4,7 +4,7 @@
     /healthz    200 while the event loop answers, whatever the cluster's state is
     /readyz     200 if the node serves clients, else 503 and what is missing
 
-It reads one request per connection and closes it. Whoever reaches it can read the names of topics and groups, so by
+It reads one request per connection and closes it. Anyone who reaches it can read the names of topics and groups, so by
 default only this machine does.
 
 A new connection is always accepted. Otherwise idle ones could make the health checks fail and the node be restarted.

@@ -23,7 +23,7 @@ def main() -> int:
         prog="python -m simulator.mutants", description="Planted bugs, and who finds them."
     )
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join(known)}; all of them if none is given")
-    parser.add_argument("--seeds", type=int, default=2_000, help="at most so many for each")
+    parser.add_argument("--seeds", type=int, default=2_000, help="at most this many for each")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--jobs", type=int, default=2, help="worker processes")
     parser.add_argument("--write", action="store_true", help="keep what was seen in tests/simulator/mutants/README.md")

@@ -194,8 +194,8 @@ MUTANTS: Final = (
                 LogManager,
                 "make_way",
                 (
-                    "self.set_aside(namesake)",
-                    "log = self.logs.remove(namesake); log.topic_id = key.topic_id; self.logs.add(log)",
+                    "self.set_aside(same_name)",
+                    "log = self.logs.remove(same_name); log.topic_id = key.topic_id; self.logs.add(log)",
                 ),
             ),
             rewrite(Partitions, "_remove", ("self._log_dirs.delete(topic_id_partition)", "pass")),

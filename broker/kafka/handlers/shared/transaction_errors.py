@@ -36,7 +36,7 @@ def known_error(error: ErrorCode, context: RequestContext, fenced_since: int) ->
 
 
 def must_be_explained(outcomes: Sequence[ProduceOutcome], context: RequestContext) -> bool:
-    """True if the client would give up for good, perhaps only because its transaction took too long."""
+    """True if the client would stop permanently, perhaps only because its transaction took too long."""
     # client case: late-record
     return context.library is ClientLibrary.LIBRDKAFKA and any(outcome.error is _OUTDATED for outcome in outcomes)
 

@@ -51,7 +51,7 @@ def test_nodes_are_killed_paused_and_cut_off(cluster: LocalCluster) -> None:
         assert producer.send("orders", b"after").get().offset == 1
 
 
-def test_metrics_are_whole(cluster: LocalCluster) -> None:
+def test_metrics_are_complete(cluster: LocalCluster) -> None:
     with urllib.request.urlopen(cluster.metrics_urls[0], timeout=30) as response:
         lines = dict(line.rsplit(" ", 1) for line in response.read().decode().splitlines() if line)
     assert float(lines["process_resident_memory_bytes"]) > 1e6 and float(lines["process_open_fds"]) > 3

@@ -35,9 +35,9 @@ async def outcome(served: Serving, frame: bytes) -> None:
 def frames_of(name: str, version: int, random: Random) -> list[bytes]:
     kind = messages.request_class(name, version)
     header = encode_header(KEYS[name], version, 1, "test", flexible=kind.__flexible__)  # type: ignore[attr-defined]
-    whole = [encode(message_of(kind, random, times_ms=20)) for _ in range(4)]
-    bodies = whole + list(hostile(whole[0], random, 8)) + list(hostile(whole[1], random, 8))
-    return [header + body for body in bodies] + list(hostile(header + whole[2], random, 4))
+    intact = [encode(message_of(kind, random, times_ms=20)) for _ in range(4)]
+    bodies = intact + list(hostile(intact[0], random, 8)) + list(hostile(intact[1], random, 8))
+    return [header + body for body in bodies] + list(hostile(header + intact[2], random, 4))
 
 
 @pytest.mark.slow

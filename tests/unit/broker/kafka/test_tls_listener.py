@@ -323,8 +323,8 @@ def test_a_large_response_holds_shared_memory_until_it_is_read(authority: Certif
             client.send("api_versions", 0)
             size = int.from_bytes(await client.reader.readexactly(4))
             assert large.free_bytes < BYTES_MAX - USUAL_BATCH_BYTES_MAX
-            is_whole = (await client.reader.readexactly(size))[4:] == body  # pytest would take long to show more
-            assert is_whole
+            is_intact = (await client.reader.readexactly(size))[4:] == body  # pytest would take long to show more
+            assert is_intact
             assert (await client.receive())[1].api_keys
             assert large.free_bytes == BYTES_MAX
 

@@ -237,16 +237,16 @@ def test_a_large_log_starts_over_where_no_new_name_finds_space(
 def test_cleaned_segments_take_their_place_where_no_new_name_finds_space(name: str) -> None:
     """Otherwise the log would fail half-way, and only a restart could repair it."""
     for skip in range(4):
-        whole = CleanedDisk()
+        cleaned = CleanedDisk()
         for number in range(80):
-            append_keyed(whole.log, (b"key-%d" % (number % 3), b"%d" % number))
+            append_keyed(cleaned.log, (b"key-%d" % (number % 3), b"%d" % number))
             if number == 40:
-                assert whole.clean()  # the next cleaning merges the rest of several segments
-        expected = table(whole.log)
-        whole.disk.fail_next("replace", errno.ENOSPC, path_end=name, skip=skip)
-        assert whole.clean()
-        assert (whole.log.failure, table(whole.log)) == (None, expected)
-        assert table(whole.restarted().log) == expected
+                assert cleaned.clean()  # the next cleaning merges the rest of several segments
+        expected = table(cleaned.log)
+        cleaned.disk.fail_next("replace", errno.ENOSPC, path_end=name, skip=skip)
+        assert cleaned.clean()
+        assert (cleaned.log.failure, table(cleaned.log)) == (None, expected)
+        assert table(cleaned.restarted().log) == expected
 
 
 def test_records_can_be_deleted_on_a_full_disk_but_not_at_once_for_good(
@@ -261,8 +261,8 @@ def test_records_can_be_deleted_on_a_full_disk_but_not_at_once_for_good(
 
 
 def test_a_compacted_log_starts_over_on_a_full_disk() -> None:
-    whole = CleanedDisk()
-    log, disk = whole.log, whole.disk
+    cleaned = CleanedDisk()
+    log, disk = cleaned.log, cleaned.disk
     for _ in range(3):
         append_keyed(log, (b"key", b"value"))
     log.compaction.will_be_cleaned_by(Offset(3))
@@ -276,8 +276,8 @@ def test_a_compacted_log_starts_over_on_a_full_disk() -> None:
 def test_what_a_log_had_before_it_started_over_is_removed_soon_in_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     """The system needs seconds to free 100 GB, and the newly copied records may need the space."""
     monkeypatch.setattr(segment_module, "_LARGE_BYTES", 1)
-    whole = CleanedDisk()
-    log, disk = whole.log, whole.disk
+    cleaned = CleanedDisk()
+    log, disk = cleaned.log, cleaned.disk
     while log.segment_count < 4:
         append_keyed(log, (b"key", b"value"))
     names = {f"{segment.path}.deleted" for segment in log.segments}
@@ -294,7 +294,7 @@ def test_what_a_log_had_before_it_started_over_is_removed_soon_in_a_thread(monke
         log.truncate_fully_and_start_at(Offset(0))
         append_keyed(log, (b"key", b"new"))
         assert not [path for path, _ in removed if ".log" in path]
-        await whole.manager._housekeeping.remove_due()
+        await cleaned.manager._housekeeping.remove_due()
 
     asyncio.run(main())
     assert {path for path, in_line in removed if not in_line} == names
@@ -329,7 +329,7 @@ def test_a_log_comes_back_on_a_full_disk(disk: FakeFileSystem, log: PartitionLog
 
 
 @pytest.mark.slow
-def test_a_short_index_that_is_left_of_a_full_disk_is_not_taken_for_a_whole_one(disk: FakeFileSystem) -> None:
+def test_a_short_index_that_is_left_of_a_full_disk_is_not_taken_for_a_complete_one(disk: FakeFileSystem) -> None:
     """A short index would hide the newest records from searches by time, and retention would delete them early."""
     config = LogConfig(index_interval_bytes=100)
     log = new_log(disk, config)
@@ -345,14 +345,14 @@ def test_a_short_index_that_is_left_of_a_full_disk_is_not_taken_for_a_whole_one(
 
 
 def test_a_stop_that_found_no_space_for_indexes_is_clean() -> None:
-    whole = CleanedDisk(config=SMALL)
-    log, disk = whole.log, whole.disk
+    cleaned = CleanedDisk(config=SMALL)
+    log, disk = cleaned.log, cleaned.disk
     while log.segment_count < 3 or not log.segments.active.offset_index.count:
         append(log, b"x" * 20, producer_id=1, base_sequence=log.log_end_offset)
     before = content(log)
     for name in (".index", ".timeindex", ".snapshot"):
         disk.fail_next("pwrite", errno.ENOSPC, path_end=name)
-    again = whole.restarted(clean=True)
+    again = cleaned.restarted(clean=True)
     assert again.manager.was_clean
     assert content(again.log) == before
     assert append(again.log, b"x" * 20, producer_id=1, base_sequence=again.log.log_end_offset - 1).duplicate
@@ -372,28 +372,28 @@ def test_an_index_that_was_damaged_meanwhile_makes_no_stop_unclean(name: str) ->
 
 
 def test_a_broker_starts_where_a_full_disk_has_left_half_a_log() -> None:
-    whole = CleanedDisk()
-    whole.disk.fail_next("pwrite", errno.ENOSPC, path_end="partition.metadata")
+    cleaned = CleanedDisk()
+    cleaned.disk.fail_next("pwrite", errno.ENOSPC, path_end="partition.metadata")
     with pytest.raises(KafkaStorageError):
-        whole.manager.create("new", TOPIC_ID, 1, SMALL)
-    whole.disk.fail_next("replace", errno.ENOSPC, path_end="/new-1")  # there is no space for a longer name either
-    again = whole.restarted()
+        cleaned.manager.create("new", TOPIC_ID, 1, SMALL)
+    cleaned.disk.fail_next("replace", errno.ENOSPC, path_end="/new-1")  # there is no space for a longer name either
+    again = cleaned.restarted()
     assert list(again.manager.logs) == [KEY]
     assert again.manager.create("new", TOPIC_ID, 1, SMALL).log_end_offset == 0
 
 
 def test_a_broker_starts_on_a_full_disk() -> None:
-    whole = CleanedDisk()
-    log, disk = whole.log, whole.disk
+    cleaned = CleanedDisk()
+    log, disk = cleaned.log, cleaned.disk
     while log.segment_count < 3:
         append_keyed(log, (b"key", b"value"))
     log.compaction.cleaned_to = log.log_end_offset
-    whole.checkpoint()
+    cleaned.checkpoint()
     before = records(log)[:-1]
     disk.files[log.segments.active.path].data.pop()  # and the record of the last cleaning must be written again
     disk.files["/data/.lock"].data.clear()
     disk.capacity = disk.used
-    again = whole.restarted()
+    again = cleaned.restarted()
     assert records(again.log) == before
     assert again.log.compaction.cleaned_to == 0
     again.disk.heal()

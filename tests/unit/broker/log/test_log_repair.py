@@ -103,15 +103,15 @@ HARMS: dict[str, Harm] = {
 @pytest.mark.parametrize("harm", HARMS)
 def test_rule_39_the_rest_is_served_and_the_range_is_repaired(harm: str, number: int, max_bytes: int) -> None:
     (_, peer), (disk, log) = _filled(), _filled()
-    whole = _served(peer)
+    intact = _served(peer)
     HARMS[harm](disk, _path(log, number))
     served = _served(log)
     (damaged,) = log.damage.ranges
     assert served == {
-        offset: whole[offset] for offset in whole if not damaged.first_offset <= offset < damaged.end_offset
+        offset: intact[offset] for offset in intact if not damaged.first_offset <= offset < damaged.end_offset
     }
     assert _repair(log, peer, max_bytes) == len(content(peer, damaged.first_offset, damaged.end_offset))
-    assert _served(log) == whole and not log.damage and not _scrub(log)
+    assert _served(log) == intact and not log.damage and not _scrub(log)
     assert f"{DIRECTORY}/{DAMAGE_FILE}" not in disk.files
     for each in (log, peer):
         append(each, b"next", epoch=2, timestamp=2_000)
@@ -135,7 +135,7 @@ def test_rule_39_the_scrub_finds_what_no_reader_has_met(harm: str) -> None:
 @pytest.mark.parametrize("harm", ["bit", "sector", "short"])
 def test_rule_39_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
     _, peer = _filled()
-    whole = _served(peer)
+    intact = _served(peer)
     for steps in range(100):
         disk, log = _filled()
         HARMS[harm](disk, _path(log, 1))
@@ -149,9 +149,9 @@ def test_rule_39_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> Non
         else:
             disk.power_cut(Random(steps))
         again = _reopened(disk)
-        assert before.items() <= _served(again).items() <= whole.items()
+        assert before.items() <= _served(again).items() <= intact.items()
         _repair(again, peer)
-        assert _served(again) == whole
+        assert _served(again) == intact
     assert 0 < steps < 99
 
 
@@ -190,13 +190,13 @@ def test_a_repair_that_finds_no_space_changes_nothing() -> None:
 @pytest.mark.parametrize("number", [1, -1], ids=["middle", "active"])
 def test_a_file_that_is_deleted_while_it_is_open_is_written_again_without_a_peer(number: int) -> None:
     disk, log = _filled()
-    whole = content(log)
+    intact = content(log)
     disk.remove(_path(log, number))
     log.lost_files.check()
     (segment,) = log.damage.differing
     assert run_in_line(LogRepair(log).restore_file(segment, NOW_MS)) and not log.damage
     log.close()
-    assert content(_reopened(disk)) == whole
+    assert content(_reopened(disk)) == intact
 
 
 @pytest.mark.parametrize("is_open", [True, False], ids=["from the open files", "from a peer"])
@@ -245,20 +245,20 @@ def _set_aside(disk: FakeFileSystem) -> list[bytes]:
 
 
 @pytest.mark.parametrize("number", [1, -1], ids=["middle", "active"])
-@pytest.mark.parametrize("copy", ["whole", "short", "foreign"])
-def test_rule_40_a_stop_keeps_only_a_whole_copy_that_was_put_over_a_damaged_segment(number: int, copy: str) -> None:
+@pytest.mark.parametrize("copy", ["intact", "short", "foreign"])
+def test_rule_40_a_stop_keeps_only_an_intact_copy_that_was_put_over_a_damaged_segment(number: int, copy: str) -> None:
     disk, log = _filled()
-    whole, path = content(log), _path(log, number)
+    intact, path = content(log), _path(log, number)
     data = disk.contents()[path]
     HARMS["bit"](disk, path)
     assert _scrub(log)
     damaged = disk.contents()[path]
-    other = {"whole": data, "short": data[: parse_header(data).size_bytes], "foreign": disk.contents()[_path(log, 0)]}
+    other = {"intact": data, "short": data[: parse_header(data).size_bytes], "foreign": disk.contents()[_path(log, 0)]}
     write_file_atomically(disk, path, other[copy])
     run_in_line(LogRepair(log).restore_open_files(NOW_MS))
     log.close()
-    if copy == "whole":
-        assert content(_reopened(disk)) == whole and not _set_aside(disk)
+    if copy == "intact":
+        assert content(_reopened(disk)) == intact and not _set_aside(disk)
     else:
         assert (disk.contents()[path], _set_aside(disk)) == (damaged, [other[copy]])
 

@@ -312,9 +312,9 @@ def test_a_follower_knows_what_its_leaders_missing_records_went_for() -> None:
     assert follower.log.log_end_offset == 2
     assert not follower.log.compaction.is_complete_below(Offset(leader.log.log_end_offset - 1))
     assert not follower.restarted().log.compaction.is_complete_below(Offset(1))
-    whole = CleanedDisk()
-    append_keyed(whole.log, (b"a", b"1"))
-    data = whole.log.read(Offset(0), max_bytes=1, end_offset=Offset(1))
+    cleaned = CleanedDisk()
+    append_keyed(cleaned.log, (b"a", b"1"))
+    data = cleaned.log.read(Offset(0), max_bytes=1, end_offset=Offset(1))
     other = CleanedDisk()
     other.log.append_as_follower(data, gaps=True, cleaned_by=Offset(50))
     assert other.log.compaction.is_complete_below(Offset(0)) and not other.log.state.has_gaps

@@ -70,8 +70,8 @@ def test_a_start_with_many_partitions_keeps_the_old_copy_for_one_pause(monkeypat
 def test_rule_43_a_damaged_file_never_gives_a_wrong_position(name: str) -> None:
     disk, _ = _stored()
     path, right = f"/data/{name}", read_position(disk, "/data")
-    whole = disk.contents()[path]
+    intact = disk.contents()[path]
     for at in range(64):
-        for damaged in (whole[:at], whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :]):
+        for damaged in (intact[:at], intact[:at] + bytes([intact[at] ^ 4]) + intact[at + 1 :]):
             disk.overwrite(path, damaged)
             assert read_position(disk, "/data") == right

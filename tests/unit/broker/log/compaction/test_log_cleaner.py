@@ -1,4 +1,4 @@
-"""Whole cleanings on a fake disk: compared with a model, across restarts, and interrupted at each disk operation."""
+"""Complete cleanings on a fake disk: compared with a model, across restarts, and interrupted at each disk operation."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def shape(log: PartitionLog) -> list[tuple[int, int, int]]:
 
 
 def check_invariants(log: PartitionLog) -> None:
-    """What must hold for any log: whole batches in order, segments without gaps between them, and correct indexes."""
+    """What must hold for any log: intact batches in order, segments without gaps between them, and correct indexes."""
     segments = list(log.segments)
     for segment, end in zip(segments, log.segments.ends(log.log_end_offset), strict=True):
         expected = segment.base_offset
@@ -525,7 +525,7 @@ def test_a_record_that_cannot_be_decoded_makes_a_log_uncleanable_and_is_said_onc
 @pytest.mark.slow
 @pytest.mark.parametrize("operation", ["open", "pread", "pwrite", "truncate", "sync", "sync_folder", "replace"])
 @pytest.mark.parametrize("skip", range(0, 12, 2))
-def test_a_disk_that_fails_once_leaves_the_log_whole(operation: str, skip: int) -> None:
+def test_a_disk_that_fails_once_leaves_the_log_intact(operation: str, skip: int) -> None:
     disk = filled()
     before, expected = records(disk.log), table(disk.log)
     disk.flush()
@@ -681,7 +681,7 @@ def check_after(change: str, disk: CleanedDisk, whole: list[Record], bases: list
         disk = disk.restarted()
 
 
-def test_a_stop_during_a_cleaning_waits_for_the_thread_and_leaves_the_log_whole() -> None:
+def test_a_stop_during_a_cleaning_waits_for_the_thread_and_leaves_the_log_intact() -> None:
     disk = filled()
     disk.flush()
     expected = table(disk.log)

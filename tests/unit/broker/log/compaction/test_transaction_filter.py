@@ -88,7 +88,7 @@ def test_the_marker_may_lie_past_the_end_of_the_cleaning() -> None:
     assert not [header for header in headers(log) if header.is_transactional and not header.is_control]
 
 
-def test_a_log_that_loses_the_marker_again_is_not_whole() -> None:
+def test_a_log_that_loses_the_marker_again_is_not_complete() -> None:
     """After an unclean election, the leader may have the records that went because of the marker. So the replica must
     copy the log again, even if the map of keys was full before the marker.
     """
@@ -106,7 +106,7 @@ def test_a_log_that_loses_the_marker_again_is_not_whole() -> None:
 
 
 @pytest.mark.parametrize("is_marker_cleaned", [False, True])
-def test_a_log_that_loses_the_commit_of_a_record_that_has_replaced_another_is_not_whole(
+def test_a_log_that_loses_the_commit_of_a_record_that_has_replaced_another_is_not_complete(
     is_marker_cleaned: bool,
 ) -> None:
     """After an unclean election, the transaction may be aborted. Other replicas then have the old record."""

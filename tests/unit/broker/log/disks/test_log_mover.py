@@ -127,7 +127,7 @@ def test_rule_46_a_move_survives_a_crash_at_every_step_whichever_disk_is_missing
 
 
 @pytest.mark.parametrize("operation", ["pwrite", "sync", "sync_folder", "replace"])
-def test_rule_46_an_error_at_any_step_leaves_one_whole_log_that_goes_on(operation: str) -> None:
+def test_rule_46_an_error_at_any_step_leaves_one_intact_log_that_keeps_working(operation: str) -> None:
     async def main(_: object) -> None:
         for skip in count():
             disk = FakeFileSystem()

@@ -144,12 +144,12 @@ def damages(
 @pytest.mark.slow
 @pytest.mark.parametrize("stop", STOPS)
 def test_rule_40_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> None:
-    whole, older = stopped(stop), _history(stop)[1]
+    intact, older = stopped(stop), _history(stop)[1]
     expected = served(opened(stopped(stop)))
-    kinds = {path.rpartition("/")[2].lstrip("0123456789") for path in small_files(whole)}
+    kinds = {path.rpartition("/")[2].lstrip("0123456789") for path in small_files(intact)}
     assert kinds >= {".index", ".timeindex", ".txnindex", ".snapshot", ".summary", "klamm-state", "klamm-checkpoint"}
-    for path in samples(whole):
-        for what, damage in damages(path, whole.contents()[path], older.get(path), 2 if "000" in path else 6):
+    for path in samples(intact):
+        for what, damage in damages(path, intact.contents()[path], older.get(path), 2 if "000" in path else 6):
             disk = stopped(stop)
             damage(disk)
             manager = opened(disk)
@@ -215,11 +215,11 @@ def check_all(manager: LogManager) -> None:
 
 @pytest.mark.slow
 def test_rule_40_damage_under_a_running_broker_is_not_served_and_the_scrub_repairs_it() -> None:
-    whole = stopped("clean")
-    manager = opened(whole)
+    intact = stopped("clean")
+    manager = opened(intact)
     manager.checkpointer.write()
-    expected, before = served(manager), whole.contents()
-    for path in samples(whole):
+    expected, before = served(manager), intact.contents()
+    for path in samples(intact):
         is_read_at_the_start_only = "meta.properties" in path or path == RUN_MARKER
         is_summary_of_active = path.endswith(".summary") and path == max(
             each for each in before if each.endswith(".summary") and each[:8] == path[:8]
@@ -300,17 +300,17 @@ def ranges(log: PartitionLog) -> list[tuple[int, int]]:
 @pytest.mark.parametrize(("name", "key"), [("t", KEY), ("c", COMPACTED_KEY)])
 @pytest.mark.parametrize("number", [0, 1])
 def test_rule_40_a_missing_segment_is_a_damaged_range(stop: str, name: str, key: TopicIdPartition, number: int) -> None:
-    whole, disk = opened(stopped(stop)).logs[key], stopped(stop)
+    intact, disk = opened(stopped(stop)).logs[key], stopped(stop)
     paths = segments_of(disk, name)
     lose_segment(disk, paths[number])
-    first, following = max(base_of(paths[number]), whole.log_start_offset), base_of(paths[number + 1])
+    first, following = max(base_of(paths[number]), intact.log_start_offset), base_of(paths[number + 1])
     for _ in range(2):
         manager = opened(disk)
         log = manager.logs[key]
         assert ranges(log) == [(first, following)]
-        assert (log.log_start_offset, log.log_end_offset) == (whole.log_start_offset, whole.log_end_offset)
-        assert content(log, following) == content(whole, following)
-        assert log.epoch_cache.entries == whole.epoch_cache.entries
+        assert (log.log_start_offset, log.log_end_offset) == (intact.log_start_offset, intact.log_end_offset)
+        assert content(log, following) == content(intact, following)
+        assert log.epoch_cache.entries == intact.epoch_cache.entries
         assert not manager.short_logs
         with pytest.raises(LogCorruptError):
             log.read(Offset(first), max_bytes=1, end_offset=log.log_end_offset)
@@ -333,14 +333,14 @@ def test_rule_40_producers_are_not_rebuilt_from_unchecked_batches(stop: str, is_
 
 @pytest.mark.parametrize("stop", STOPS)
 def test_rule_40_a_short_middle_segment_keeps_its_aborted_transactions(stop: str) -> None:
-    whole, disk = opened(stopped(stop)).logs[KEY], stopped(stop)
+    intact, disk = opened(stopped(stop)).logs[KEY], stopped(stop)
     path, following = segments_of(disk, "t")[1:3]
     found = offsets(disk.contents()[path])
     disk.overwrite(path, disk.contents()[path][:-1])
     log = opened(disk).logs[KEY]
     assert ranges(log) == [(found[-1][0], base_of(following))]
     assert (log.damage.aborts_unknown, log.damage.producers_unknown_from) == (None, None)
-    assert len(log.aborted) == len(whole.aborted)
+    assert len(log.aborted) == len(intact.aborted)
 
 
 @pytest.mark.parametrize("stop", STOPS)
@@ -378,7 +378,7 @@ def test_rule_40_a_log_without_records_keeps_its_epoch() -> None:
 
 
 def twin(disk: FakeFileSystem, path: str) -> bytes:
-    """A segment of another log that was filled in step: the same offsets and sizes, and whole batches."""
+    """A segment of another log that was filled in step: the same offsets and sizes, and intact batches."""
     data = bytearray(disk.contents()[path])
     for position, header in batches(bytes(data)):
         end_position = position + header.size_bytes
@@ -458,14 +458,14 @@ def test_rule_40_compaction_goes_on_without_an_index_that_somebody_has_deleted(
 @pytest.mark.parametrize("stop", STOPS)
 @pytest.mark.parametrize("is_renamed", [False, True])
 def test_rule_40_the_name_of_a_file_does_not_make_a_log_longer(stop: str, is_renamed: bool) -> None:
-    whole, disk = opened(stopped(stop)).logs[KEY], stopped(stop)
+    intact, disk = opened(stopped(stop)).logs[KEY], stopped(stop)
     last = segments_of(disk, "t")[-1]
     disk.overwrite(f"/data/t-0/{9000:020}.log", disk.contents()[last] if is_renamed else b"")
     if is_renamed:
         disk.overwrite(last, None)
     manager = opened(disk)
     log = manager.logs[KEY]
-    assert (log.log_end_offset, ranges(log)) == (base_of(last) if is_renamed else whole.log_end_offset, [])
+    assert (log.log_end_offset, ranges(log)) == (base_of(last) if is_renamed else intact.log_end_offset, [])
     assert not reports_clean(manager) and bool(set_aside(disk)) == is_renamed
 
 
@@ -598,7 +598,7 @@ def test_rule_18_a_hole_ends_the_log_only_if_a_power_cut_explains_it_and_the_res
     assert (ranges(log), log.log_end_offset, set_aside(disk)) == expected
 
 
-@pytest.mark.parametrize("checkpoints", ["whole", "missing", "empty", "one is old"])
+@pytest.mark.parametrize("checkpoints", ["intact", "missing", "empty", "one is old"])
 def test_rule_40_a_hole_of_a_power_cut_does_not_cost_the_committed_records_after_it(checkpoints: str) -> None:
     disk, path, size = with_unsynced_batches("rebooted", committed=6)
     disk.files[path].data[3 * size + 30 : 5 * size] = bytes(2 * size - 30)
@@ -664,14 +664,14 @@ def test_rule_40_a_damaged_last_batch_is_set_aside_and_the_stop_is_unclean(byte:
 @pytest.mark.parametrize("number", [0, 4, 9])
 def test_rule_40_a_flipped_bit_in_the_epoch_of_a_batch_is_corrected(stop: str, byte: int, number: int) -> None:
     disk, path, size = with_unsynced_batches("killed")
-    whole = disk.contents()[path]
+    intact = disk.contents()[path]
     if stop == "clean":
         assert run_in_line(opened(disk).shutdown(broker_epoch=BrokerEpoch(7)))
         disk.overwrite(path.replace(".log", ".index"), None)  # or the start would not read the batches
     disk.flip_bit(path, 8 * (number * size + byte))
     manager = opened(disk)
     log = manager.logs[KEY]
-    assert (content(log), log.epoch_cache.entries) == (whole, ((2, 0),))
+    assert (content(log), log.epoch_cache.entries) == (intact, ((2, 0),))
     assert reports_clean(manager) == (number < 9)
 
 

@@ -82,7 +82,7 @@ def strays(disk: FakeFileSystem) -> dict[str, int]:
     return found
 
 
-def is_whole(manager: LogManager, name: str) -> bool:
+def is_intact(manager: LogManager, name: str) -> bool:
     log = log_of(manager, name)
     return log.directory == f"/data/{name}" and content(log).count(name.encode()) == ENDS[name] == log.log_end_offset
 
@@ -101,7 +101,7 @@ def test_rule_40_a_copy_of_a_folder_does_not_take_the_place_of_the_log(stop: str
     disk = stopped(stop)
     copy_folders(disk, {copy: "pay-0"})
     manager = opened(disk)
-    assert all(is_whole(manager, name) for name in ENDS)
+    assert all(is_intact(manager, name) for name in ENDS)
     assert strays(disk) == {"pay-0": 12}
     assert reports_clean(manager) == (stop == "clean")
 
@@ -111,7 +111,7 @@ def test_a_folder_whose_number_is_no_partition_is_left_alone(copy: str) -> None:
     disk = stopped("clean")
     copy_folders(disk, {copy: "pay-0"})
     manager = opened(disk)
-    assert (is_whole(manager, "pay-0"), len(manager.logs), strays(disk), reports_clean(manager)) == (True, 3, {}, True)
+    assert (is_intact(manager, "pay-0"), len(manager.logs), strays(disk), reports_clean(manager)) == (True, 3, {}, True)
 
 
 @pytest.mark.parametrize("stop", ["clean", "killed", "rebooted"])
@@ -120,7 +120,7 @@ def test_rule_40_a_folder_that_was_copied_over_another_topic_is_set_aside(stop: 
     disk = stopped(stop)
     copy_folders(disk, {target: source})
     manager = opened(disk)
-    assert is_lost(manager, target) and all(is_whole(manager, name) for name in ENDS if name != target)
+    assert is_lost(manager, target) and all(is_intact(manager, name) for name in ENDS if name != target)
     assert strays(disk) == {source: ENDS[source]}
 
 
@@ -140,7 +140,7 @@ def test_rule_40_one_small_file_of_another_partition_does_not_cost_the_log(stop:
     disk = stopped(stop)
     disk.overwrite(f"/data/pay-0/{name}", disk.contents()[f"/data/{source}/{name}"])
     manager = opened(disk)
-    assert all(is_whole(manager, each) for each in ENDS) and reports_clean(manager) and not strays(disk)
+    assert all(is_intact(manager, each) for each in ENDS) and reports_clean(manager) and not strays(disk)
 
 
 def test_rule_40_a_log_gets_back_the_topic_id_on_which_its_summaries_and_the_metadata_agree() -> None:
@@ -149,7 +149,7 @@ def test_rule_40_a_log_gets_back_the_topic_id_on_which_its_summaries_and_the_met
     for _ in range(2):
         manager = opened(disk)
         manager.restore_topic_id(TopicPartition("pay", 0), IDS["pay"])
-        assert is_whole(manager, "pay-0") and not strays(disk)
+        assert is_intact(manager, "pay-0") and not strays(disk)
         assert run_in_line(manager.shutdown())
 
 
@@ -173,7 +173,7 @@ def test_rule_40_the_folder_of_another_partition_is_set_aside(stop: str, sources
     disk = stopped(stop)
     copy_folders(disk, sources)
     manager = opened(disk)
-    assert all(is_lost(manager, name) if name in sources else is_whole(manager, name) for name in ENDS)
+    assert all(is_lost(manager, name) if name in sources else is_intact(manager, name) for name in ENDS)
     assert strays(disk) == {source: ENDS[source] for source in sources.values()}
 
 
@@ -221,7 +221,7 @@ def test_a_damaged_recovery_point_does_not_make_a_log_foreign(wrong: bytes) -> N
     disk, path = stopped("clean"), "/data/recovery-point-offset-checkpoint"
     disk.overwrite(path, disk.contents()[path].replace(b"pay 0 12", b"pay 0 " + wrong))
     manager = opened(disk)
-    assert all(is_whole(manager, name) for name in ENDS) and not strays(disk)
+    assert all(is_intact(manager, name) for name in ENDS) and not strays(disk)
 
 
 # -- log starts without a checksum

@@ -144,15 +144,15 @@ def test_rule_19_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callab
 @pytest.mark.slow
 @pytest.mark.parametrize("clean", [False, True])
 def test_rule_19_a_log_that_was_cut_by_a_start_that_was_killed_is_not_trusted(clean: bool) -> None:
-    whole = FakeFileSystem()
-    manager = registered(whole)
+    intact = FakeFileSystem()
+    manager = registered(intact)
     if clean:
         assert asyncio.run(manager.shutdown(broker_epoch=BrokerEpoch(7)))
-    whole.crash()
-    zeros_behind_it(whole)
+    intact.crash()
+    zeros_behind_it(intact)
     changes, was_killed = 0, True
     while was_killed:
-        disk = whole.copy()
+        disk = intact.copy()
         disk.changes_until_kill = changes
         was_killed = False
         try:

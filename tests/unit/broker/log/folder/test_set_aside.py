@@ -1,4 +1,4 @@
-"""Copies of records are whole and on disk before they count, and stay within their bound."""
+"""Copies of records are complete and on disk before they count, and stay within their bound."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_rule_36_a_copy_is_kafkas_segment_files_in_a_folder_that_kafka_ignores()
 
 
 @pytest.mark.slow
-def test_rule_36_wherever_a_copy_is_killed_it_is_whole_or_absent_and_is_made_only_once() -> None:
+def test_rule_36_wherever_a_copy_is_killed_it_is_complete_or_absent_and_is_made_only_once() -> None:
     for changes in count():
         folder = Folder()
         expected = content(folder.log, 14)

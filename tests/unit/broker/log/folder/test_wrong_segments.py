@@ -196,11 +196,11 @@ def test_rule_39_a_compacted_segment_that_is_cut_between_batches_keeps_what_its_
     folder = Folder(interval)
     folder.write("abbcdefg")
     folder.compact()
-    whole = folder.disk.contents()[FIRST]
-    cut, ends = whole[: ends_of(whole)[count - 1]], ends_of(whole)
+    intact = folder.disk.contents()[FIRST]
+    cut, ends = intact[: ends_of(intact)[count - 1]], ends_of(intact)
     folder.restart(lambda _: {FIRST: cut}, stop)
     for _ in range(2):
-        assert folder.disk.contents()[FIRST] == whole[: ends[kept - 1]]
+        assert folder.disk.contents()[FIRST] == intact[: ends[kept - 1]]
         assert ranges(folder.log()) == [([1, 3, 4, 5][kept - 1], 8)]
         assert set_aside(folder.disk) == [cut[ends[kept - 1] :]] * (kept < count)
         folder.restart(lambda _: {}, "killed")

@@ -37,11 +37,11 @@ def _expected(count: int = 20) -> tuple[bytes, PartitionLog]:
     return content(log), log
 
 
-def _check_prefix(log: PartitionLog, whole: bytes) -> None:
+def _check_prefix(log: PartitionLog, intact: bytes) -> None:
     """Checks rule 18, and that the files beside the log match its batches."""
     data = content(log)
     found = offsets(data)
-    assert whole.startswith(data)
+    assert intact.startswith(data)
     assert log.log_end_offset == (found[-1][1] if found else 0)
     rebuilt = new_log(FakeFileSystem())
     if data:
@@ -55,7 +55,7 @@ def _check_prefix(log: PartitionLog, whole: bytes) -> None:
 
 @pytest.mark.slow
 def test_rule_18_kill_at_every_byte_leaves_a_prefix() -> None:
-    whole, log = _expected(12)
+    intact, log = _expected(12)
     assert log.segment_count >= 3
     previous = -1
     for budget in range(10_000):
@@ -72,7 +72,7 @@ def test_rule_18_kill_at_every_byte_leaves_a_prefix() -> None:
             assert again.log_end_offset >= acked
             assert again.log_end_offset >= previous
             previous = again.log_end_offset
-            _check_prefix(again, whole)
+            _check_prefix(again, intact)
         else:
             break
     else:
@@ -83,7 +83,7 @@ def test_rule_18_kill_at_every_byte_leaves_a_prefix() -> None:
 @pytest.mark.parametrize("seed", range(60))
 def test_rule_18_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None:
     random = Random(seed)
-    whole, _ = _expected()
+    intact, _ = _expected()
     disk = FakeFileSystem()
     log = new_log(disk)
     disk.sync_folder("/data")
@@ -104,21 +104,21 @@ def test_rule_18_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int)
     disk.power_cut(random)
     again = reopened(disk, recovery_point=flushed)
     assert again.log_end_offset >= flushed
-    _check_prefix(again, whole)
+    _check_prefix(again, intact)
 
 
 def test_rule_18_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_off() -> None:
     log = new_log(FakeFileSystem())
     _fill(log, 10)
     log.flusher.flush_now(log.log_end_offset)
-    flushed, whole = log.log_end_offset, content(log)
+    flushed, intact = log.log_end_offset, content(log)
     append(log, b"not flushed", epoch=9)
     checkpoints: list[tuple[int, bytes]] = []
-    log.lower_checkpoints = lambda log: checkpoints.append((log.recovery_point, content(log)[: len(whole)]))
+    log.lower_checkpoints = lambda log: checkpoints.append((log.recovery_point, content(log)[: len(intact)]))
     log.truncate_to(flushed)
     assert not checkpoints
     log.truncate_to(Offset(3))
-    assert checkpoints[0] == (log.log_end_offset, whole)
+    assert checkpoints[0] == (log.log_end_offset, intact)
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -145,16 +145,16 @@ def test_rule_18_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: i
         if number + 1 == flushed:
             log.flusher.flush_now(log.log_end_offset)
     assert log.segment_count >= 3
-    whole = content(log)
+    intact = content(log)
     disk.power_cut(Random(seed))
     again = reopened(disk, recovery_point=flushed)
     assert again.log_end_offset >= flushed
-    _check_prefix(again, whole)
+    _check_prefix(again, intact)
 
 
 @pytest.mark.slow
 def test_rule_18_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_was_not_clean() -> None:
-    whole, expected = _expected()
+    intact, expected = _expected()
     disk = FakeFileSystem()
     _fill(new_log(disk))
     sizes = {path: len(file.data) for path, file in sorted(disk.files.items()) if path.endswith(".log")}
@@ -166,17 +166,17 @@ def test_rule_18_a_flipped_bit_ends_the_log_or_is_a_damaged_range_when_the_stop_
             damaged.flip_bit(path, bit)
             log = reopened(damaged)
             if not log.damage:
-                _check_prefix(log, whole)
+                _check_prefix(log, intact)
                 continue
             (hole,) = log.damage.ranges
-            assert (hole.first_offset, hole.end_offset) in offsets(whole)
+            assert (hole.first_offset, hole.end_offset) in offsets(intact)
             assert content(log, 0, hole.first_offset) == content(expected, 0, hole.first_offset)
             assert content(log, hole.end_offset) == content(expected, hole.end_offset)
 
 
 @pytest.mark.slow
 def test_a_flipped_bit_is_never_served() -> None:
-    whole, _ = _expected()
+    intact, _ = _expected()
     disk = FakeFileSystem()
     log = new_log(disk)
     _fill(log)
@@ -194,7 +194,7 @@ def test_a_flipped_bit_is_never_served() -> None:
                 except LogCorruptError as error:
                     assert error.path == path
                 else:
-                    assert data in whole
+                    assert data in intact
 
 
 def test_a_flipped_bit_is_not_served_by_a_running_broker_either() -> None:
@@ -232,9 +232,9 @@ def test_a_damaged_segment_is_searched_once(is_indexed: bool, caplog: pytest.Log
 @pytest.mark.parametrize("byte", [7, 11, 26], ids=["base offset", "size", "last offset"])
 def test_what_lies_behind_a_damaged_batch_can_still_be_read(byte: int) -> None:
     """If this is the only copy, these records are nowhere else."""
-    whole, _, positions = _indexed_log()
+    intact, _, positions = _indexed_log()
     for damaged in range(5, 20):
-        disk = whole.copy()
+        disk = intact.copy()
         disk.flip_bit(f"{DIRECTORY}/{0:020d}.log", 8 * (positions[damaged] + byte))
         for _ in range(2):
             log = reopened(disk, INDEXED, clean=True, recovery_point=40)
@@ -353,14 +353,14 @@ def test_a_log_start_that_goes_back_takes_the_epochs_along() -> None:
 @pytest.mark.parametrize("suffix", [".index", ".timeindex"])
 def test_indexes_that_go_bad_under_a_running_broker_are_rebuilt(suffix: str) -> None:
     """Searches by time need the indexes too. A truncation shortens them after the log file, and must not stop there."""
-    whole, log, _ = _indexed_log()
+    intact, log, _ = _indexed_log()
     before = content(log)
     for look in (
         lambda log: log.offset_for_timestamp(1_020) == (1_020, 20),
         lambda log: log.advance_log_start_to(Offset(39)) and log.max_timestamp() == (1_039, 39),
         lambda log: log.truncate_to(Offset(20)) or (log.log_end_offset == 20 and before.startswith(content(log))),
     ):
-        disk = whole.copy()
+        disk = intact.copy()
         log = reopened(disk, INDEXED, clean=True, recovery_point=40)
         disk.files[f"{DIRECTORY}/{0:020d}{suffix}"].data[:] = b"garbage"
         assert look(log)
@@ -389,7 +389,7 @@ def test_an_old_index_that_was_rebuilt_has_the_newest_record() -> None:
 
 @pytest.mark.slow
 def test_a_flipped_bit_in_an_offset_index_misleads_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    whole, log, _ = _indexed_log()
+    intact, log, _ = _indexed_log()
     size = len(_index_entries(log)) * 8
     pread = FakeFileSystem.pread
 
@@ -400,7 +400,7 @@ def test_a_flipped_bit_in_an_offset_index_misleads_nobody(monkeypatch: pytest.Mo
 
     monkeypatch.setattr(FakeFileSystem, "pread", as_the_system_does)
     for byte in range(16, size - 16):
-        disk = whole.copy()
+        disk = intact.copy()
         disk.flip_bit(f"{DIRECTORY}/{0:020d}.index", 8 * byte + 7)
         log = reopened(disk, INDEXED, clean=True, recovery_point=40)
         for number in range(0, 40, 3):

@@ -15,7 +15,7 @@ def test_every_flipped_bit_is_recognized_unless_it_leaves_a_zero_under_the_crc()
         assert has_flipped_bit(bytes(damaged), range(2)) == (bit // 8 < 21 or damaged[bit // 8] != 0), bit
 
 
-def test_a_whole_batch_with_other_offsets_is_the_rest_of_a_truncation() -> None:
+def test_an_intact_batch_with_other_offsets_is_the_rest_of_a_truncation() -> None:
     assert not has_flipped_bit(BATCH, range(3, 5))
     assert not has_flipped_bit(BATCH, range(3))
 

@@ -1,4 +1,4 @@
-"""The scan of a segment names exactly the damaged batches, and finds the whole ones after them (rule 39)."""
+"""The scan of a segment names exactly the damaged batches, and finds the intact ones after them (rule 39)."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ def _scan(
         pread, len(data), base_offset=100, end_offset=end_offset, gaps=gaps, epochs=EPOCHS, indexed=(indexed or {}).get
     )
     found = list(scan.run())
-    whole = [each.header.base_offset for each in found if isinstance(each, IntactBatch)]
-    return whole, [each for each in found if isinstance(each, DamagedRange)]
+    intact = [each.header.base_offset for each in found if isinstance(each, IntactBatch)]
+    return intact, [each for each in found if isinstance(each, DamagedRange)]
 
 
 def _offsets(ranges: list[DamagedRange]) -> list[tuple[int, int]]:
@@ -59,8 +59,8 @@ def test_rule_39_any_flipped_bit_costs_exactly_its_batch(number: int) -> None:
     for bit in range(8 * SIZE):
         data = _file(bases)
         data[number * SIZE + bit // 8] ^= 1 << bit % 8
-        whole, (damaged,) = _scan(data, 108)
-        assert whole == [base for base in bases if base != bases[number]], bit
+        intact, (damaged,) = _scan(data, 108)
+        assert intact == [base for base in bases if base != bases[number]], bit
         assert _offsets([damaged]) == [(bases[number], bases[number] + 2)]
         assert (damaged.position, damaged.end_position) == (number * SIZE, (number + 1) * SIZE)
 
@@ -71,9 +71,9 @@ def test_rule_39_the_last_batch_does_not_move_the_log_end_against_the_headers_be
     for number in range(3 - damaged_count, 3):
         data[(number + 1) * SIZE - 3] ^= 1
     data[3 * SIZE + 6] ^= 8  # its base offset
-    whole, (damaged,) = _scan(data, None)
+    intact, (damaged,) = _scan(data, None)
     end_offset = 106 - 2 * damaged_count
-    assert (whole[-1], _offsets([damaged]), damaged.end_position) == (end_offset - 2, [(end_offset,) * 2], len(data))
+    assert (intact[-1], _offsets([damaged]), damaged.end_position) == (end_offset - 2, [(end_offset,) * 2], len(data))
 
 
 def test_rule_39_a_flipped_bit_before_the_last_batch_does_not_cost_that_one() -> None:
@@ -83,12 +83,12 @@ def test_rule_39_a_flipped_bit_before_the_last_batch_does_not_cost_that_one() ->
         assert _scan(data, None)[0] == [100, 104], bit
 
 
-def test_a_whole_batch_between_two_damaged_ones_is_found() -> None:
+def test_an_intact_batch_between_two_damaged_ones_is_found() -> None:
     data = _file([100, 102, 104, 106])
     data[SIZE - 3] ^= 1
     data[2 * SIZE + 7] ^= 1
-    whole, damaged = _scan(data, 108)
-    assert (whole, _offsets(damaged)) == ([102, 106], [(100, 102), (104, 106)])
+    intact, damaged = _scan(data, 108)
+    assert (intact, _offsets(damaged)) == ([102, 106], [(100, 102), (104, 106)])
 
 
 @pytest.mark.parametrize("is_wiped", [False, True])
@@ -103,8 +103,8 @@ def test_a_batch_in_the_value_of_a_record_is_not_taken_for_the_next_one(is_wiped
 
 def test_an_unreadable_sector_costs_the_batches_in_it() -> None:
     bases = list(range(100, 160, 2))
-    whole, (damaged,) = _scan(_file(bases), 160, bad=range(1024, 1536))
-    assert whole == bases[: 1024 // SIZE] + bases[1535 // SIZE + 1 :]
+    intact, (damaged,) = _scan(_file(bases), 160, bad=range(1024, 1536))
+    assert intact == bases[: 1024 // SIZE] + bases[1535 // SIZE + 1 :]
     assert damaged.reason == UNREADABLE
 
 
@@ -115,14 +115,14 @@ def test_a_segment_must_end_where_the_next_one_begins(gaps: bool) -> None:
 
 
 def test_damage_at_an_unknown_end_has_no_offsets() -> None:
-    whole, damaged = _scan(_file([100, 102])[:-9], None)
-    assert (whole, _offsets(damaged)) == ([100], [(102, 102)])
+    intact, damaged = _scan(_file([100, 102])[:-9], None)
+    assert (intact, _offsets(damaged)) == ([100], [(102, 102)])
 
 
 def test_in_a_compacted_log_a_base_offset_is_checked_against_the_neighbours_and_the_index() -> None:
     assert _scan(_file([100, 110, 120, 130]), 132, gaps=True) == ([100, 110, 120, 130], [])
-    whole, damaged = _scan(_file([100, 126, 120, 130]), 132, gaps=True)
-    assert (whole, _offsets(damaged)) == ([100, 130], [(102, 130)])
+    intact, damaged = _scan(_file([100, 126, 120, 130]), 132, gaps=True)
+    assert (intact, _offsets(damaged)) == ([100, 130], [(102, 130)])
     assert _offsets(_scan(_file([100, 110, 120, 128]), 132, gaps=True)[1]) == [(122, 132)]
     assert _offsets(_scan(_file([100, 114, 120, 130]), 132, gaps=True, indexed={SIZE: 111})[1]) == [(102, 120)]
     assert _scan(_file([100, 110, 120, 130]), 132, gaps=True, indexed={SIZE: 239})[1] == [], "the index is wrong"

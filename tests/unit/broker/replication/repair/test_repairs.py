@@ -90,7 +90,7 @@ def simulated(test: Callable[[Replicas], Coroutine[Any, Any, None]], brokers: tu
 
 def test_rule_39_a_range_is_put_together_from_peers_that_are_damaged_themselves() -> None:
     async def test(replicas: Replicas) -> None:
-        whole = bytes(replicas.file(1))
+        intact = bytes(replicas.file(1))
         replicas.damage(1, 3, 4, 5)
         replicas.damage(2, 3, 5)
         replicas.damage(3, 4)
@@ -98,7 +98,7 @@ def test_rule_39_a_range_is_put_together_from_peers_that_are_damaged_themselves(
         assert (await replicas.fetch(3)).error is ErrorCode.KAFKA_STORAGE_ERROR
         assert replicas.problems(1) == [ProblemKind.DAMAGED]
         assert await replicas.offsets(6) == [6, 7, 8, 9]
-        await replicas.world.until(lambda: all(replicas.file(number) == whole for number in (1, 2, 3)))
+        await replicas.world.until(lambda: all(replicas.file(number) == intact for number in (1, 2, 3)))
         await replicas.world.until(lambda: not any(replicas.problems(number) for number in (1, 2, 3)))
         assert replicas.world.partition("t", 0).partition_epoch == 0, "neither the leader nor the ISR has changed"
         assert replicas[1].host.problems.event_bytes[ProblemKind.REPAIRED] == 3 * SIZE
@@ -235,7 +235,7 @@ def test_rule_39_damage_before_a_new_epoch_does_not_cost_the_only_intact_copy(
 
 @pytest.mark.parametrize("has_header", [True, False], ids=["its header is left", "nothing is left"])
 def test_rule_39_a_batch_that_was_never_committed_does_not_repair_a_whole_epoch(has_header: bool) -> None:
-    """The damaged batch is the only one of its epoch, so without the checkpoint no whole batch tells of that epoch."""
+    """The damaged batch is the only one of its epoch, so without the checkpoint no intact batch tells of that epoch."""
 
     async def test(replicas: Replicas) -> None:
         world = replicas.world
