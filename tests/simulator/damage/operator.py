@@ -53,7 +53,7 @@ class Operator:
                 if not broker.running and is_told_to_delete_name(broker.exit_error):
                     self._world.transcript.note(f"delete_name {broker.name}")
                     self._world.damage.lose(broker, NAME_FILE)
-                    broker.exit_error = None
+                    broker.exit_error, broker.is_log_dir_lost = None, True  # it may have the last copy of a partition
                     broker.start()
             if self._is_healed:
                 self._decide_conflicts()

@@ -194,16 +194,18 @@ class BrokerNode(Node):
         self.disk = _BrokerDisk()
         self.server: BrokerServer | None = None
         self.serving = False
+        self.is_log_dir_lost = False  # it is started with --log-dir-lost, until a start succeeds
         self.lost_data_in_epoch = -1  # the last broker epoch that ended with a power cut
 
     async def _run(self, stop: asyncio.Event) -> None:
-        server = self.server = BrokerServer(self.world.broker_config(self.broker_id), file_system=self.disk)
+        flags = {"log_dir_lost": True} if self.is_log_dir_lost else {}
+        server = self.server = BrokerServer(self.world.broker_config(self.broker_id), file_system=self.disk, **flags)
         start = asyncio.create_task(server.start())
         stopping = asyncio.create_task(stop.wait())
         failed = asyncio.create_task(server.wait_for_stop())
         await asyncio.wait({start, stopping, failed}, return_when=asyncio.FIRST_COMPLETED)
         if start.done() and start.exception() is None:
-            self.serving = True
+            self.serving, self.is_log_dir_lost = True, False
             await asyncio.wait({stopping, failed}, return_when=asyncio.FIRST_COMPLETED)
         elif not start.done():
             start.cancel()
