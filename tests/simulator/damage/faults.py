@@ -153,7 +153,7 @@ def damage_file(world: ClusterWorld, random: Random) -> None:
 def lose_files(world: ClusterWorld, random: Random) -> None:
     """Removes all files of some kind, as `rm */*index` does."""
     node = _victim(world.brokers.values(), random)
-    for path in world.damage.files(node, random.choice(("*index", "*index", "*.snapshot", "*checkpoint"))):
+    for path in world.damage.files(node, random.choice(("*index", "*index", "*.snapshot", "*checkpoint", "*-state"))):
         world.damage.lose(node, path)
 
 

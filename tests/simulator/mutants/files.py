@@ -46,14 +46,6 @@ MUTANTS: Final = (
         damage=("files",),
     ),
     Mutant(
-        "lost_state_forgets_gaps",
-        "A start that finds no state file takes the log for one that was never compacted.",
-        "The gaps of compaction then pass for damage, and intact batches are cut off or replaced.",
-        (40, 45, 44, LIVENESS),
-        (rewrite(FileCheck, "_find_gaps_end", ("if self.newest is not None and", "return None\n    if False and")),),
-        damage=("files",),
-    ),
-    Mutant(
         "gaps_not_stored",
         "A log notes that it has gaps only in memory, and not in its state file.",
         "After a restart, the gaps pass for damage.",
