@@ -125,6 +125,7 @@ class Flusher:
             if (other := self._pause or self._running) is not None:
                 await asyncio.wait([other])
                 continue
+            self._state.store_owed()
             self._write_indexes()
             self._running = asyncio.ensure_future(self._flush_once(target))
             await shielded(self._running)
@@ -237,6 +238,7 @@ class Flusher:
         :raises OSError: the disk failed.
         """
         unsynced = self._unsynced()
+        self._state.store_owed()
         self._aborted.write_out()
         for index in self._aborted.unsynced:
             index.sync()

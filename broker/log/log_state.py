@@ -41,6 +41,9 @@ class LogState:
         # These two may be ahead of the file, which gets them with the next log start.
         self.explained_to = stored.explained_to
         self.due_ms = stored.due_ms
+        # Summaries and the checkpoint repeat this version. If they were ahead of the file, it would seem to be old.
+        self.durable_version = stored.version
+        self._is_owed = False  # a full disk has refused a change
         self._changes = 1  # counts those that need a sync; the last process may have left one
         self._changes_synced = 0
         self._is_name_synced = False
@@ -87,10 +90,11 @@ class LogState:
         except OSError:
             self._take(before)  # so that the caller's next attempt writes it again
             raise
+        self.durable_version, self._is_owed = stored.version, False
 
     def store_if_space(self, stored: StoredState) -> None:
-        """Like `store`, but on a full disk the change lasts only until the broker stops, or the scrub writes it. That
-        happens on file systems that never overwrite in place, and there a log must still be able to free space.
+        """Like `store`, but on a full disk the change stays in memory until `store_owed` succeeds. That happens on file
+        systems that never overwrite in place, and there a log must still be able to free space.
         """
         try:
             self.store(stored)
@@ -102,12 +106,25 @@ class LogState:
             raise error
         logger.warning("log_state_not_written path=%s error=%s", self.path, error)
         self._take(stored)
+        self._is_owed = True
+
+    def store_owed(self) -> None:
+        """Tries again to store what a full disk has refused. A failure is only logged."""
+        if self._is_owed:
+            try:
+                self.store(self.stored)
+            except OSError as error:
+                logger.info("log_state_not_written path=%s error=%s", self.path, error)
 
     def verify(self) -> None:
         """Reads the file again, and replaces it if it is damaged, old or missing."""
         if read_state(self._storage.file_system, self._storage.directory) != FoundState(self.stored, True):
             self.store(self.stored)
             self._storage.note_rebuilt(f"{self.path} is damaged, old or missing", "memory")
+
+    def begin_generation(self) -> None:
+        """Makes all summaries old ones. Call this before compaction replaces segments."""
+        self.store(self.stored._replace(generation=self.stored.generation + 1))
 
     # -- identity
 
@@ -231,13 +248,15 @@ class LogState:
         stored = self.stored
         if stored.cleaned_by > 0:  # or a power cut could bring back old segments, and nothing would explain their gaps
             self._storage.file_system.sync_folder(self._storage.directory)
-        self.store(
-            stored._replace(
-                generation=stored.generation + 1,
-                cleaned_by=min(stored.cleaned_by, 0),
-                cleaned_by_epoch=0,
-                removed_below=0,
-                copied_clean_below=0,
-                doubt=Doubt.NONE,
-            )
+        emptied = stored._replace(
+            generation=stored.generation + 1,
+            cleaned_by=min(stored.cleaned_by, 0),
+            cleaned_by_epoch=0,
+            removed_below=0,
+            copied_clean_below=0,
+            doubt=Doubt.NONE,
         )
+        if stored.copied_clean_below:  # after a kill, the old mark would pass the next records off as compacted
+            self.store(emptied)
+        else:
+            self.store_if_space(emptied)

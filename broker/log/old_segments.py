@@ -13,6 +13,7 @@ from typing import Final
 from ...proto.errors import KafkaStorageError
 from .errors import lacks_descriptors
 from .log_reader import LogReader
+from .log_state import LogState
 from .log_storage import LogStorage
 from .producers.aborted_transactions import AbortedTransactions
 from .producers.producer_snapshots import ProducerSnapshots
@@ -36,12 +37,14 @@ class OldSegments:
         reader: LogReader,
         snapshots: ProducerSnapshots,
         aborted: AbortedTransactions,
+        state: LogState,
     ) -> None:
         self._storage = storage
         self._segments = segments
         self._reader = reader
         self._snapshots = snapshots
         self._aborted = aborted
+        self._state = state
         self.deleted_files: list[str] = []  # since the last `take_deleted_files`
         self._swap: SegmentSwap | None = None
         self._names_unsynced = False
@@ -79,6 +82,9 @@ class OldSegments:
             await self._sync_folder()
             if self._swap is not swap:
                 return False
+            # A power cut may bring back an old summary beside the new segment. Nothing is awaited between this and the
+            # switch, so no old segment can get a summary of the new generation.
+            self._state.begin_generation()
             self._reader.forget_positions()
             self.deleted_files += swap.switch()
             self._snapshots.remove_between(old[0].base_offset + 1, end_offset)

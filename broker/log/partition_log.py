@@ -106,7 +106,7 @@ class PartitionLog:
         self._epochs = LeaderEpochs(parts.epoch_cache, storage, self.flusher, is_owed=parts.epochs_owed)
         self._snapshots = parts.snapshots
         self._summaries = Summaries(storage, parts, self.damage)
-        self._old_segments = OldSegments(storage, segments, self._reader, parts.snapshots, parts.aborted)
+        self._old_segments = OldSegments(storage, segments, self._reader, parts.snapshots, parts.aborted, parts.state)
         self._roller = SegmentRoller(storage, segments, parts.snapshots)
         storage.on_not_found = self.lost_files.notice
         parts.snapshots.on_damage = self.damage.missed_by_replay

@@ -1,9 +1,9 @@
 """The format of `klamm-state`, the one file in which Klamm keeps its own facts about a log (rule 40).
 
-The file has two slots of one sector each, with the same content and a checksum. It is created with the log and only
-overwritten in place, so a write needs no free space. A disk writes one sector at a time, so a power cut can tear at
-most one slot. The other then holds the old state or the new one, and both are valid until the write has been synced.
-Kafka ignores the file.
+The file has two slots of 512 bytes, with the same content and a checksum. They begin 4,096 bytes apart, so they lie in
+different sectors on any disk. The file is created with the log and only overwritten in place, so a write needs no free
+space. A disk writes one sector at a time, so a power cut can tear at most one slot. The other then holds the old state
+or the new one, and both are valid until the write has been synced. Kafka ignores the file.
 """
 
 from __future__ import annotations
@@ -20,6 +20,9 @@ from .segments.segment_scan import SECTOR_BYTES, is_damage
 
 STATE_FILE: Final = "klamm-state"
 NO_GAPS: Final = -1
+NO_GENERATION: Final = -1
+"""The generation of a file that a start has written in place of a lost one. Only its identity and its doubt count."""
+SLOT_POSITIONS: Final = (0, 4096)
 _FORMAT: Final = 1
 _FIELDS: Final = struct.Struct(">h16siqqqqqiqq?B")
 _CHECKSUM_BYTES: Final = 4
@@ -63,14 +66,15 @@ class StoredState(NamedTuple):
     def encode(self) -> bytes:
         """Returns the bytes of the file."""
         content = _FIELDS.pack(_FORMAT, self.topic_id.bytes, *self[1:]).ljust(SECTOR_BYTES - _CHECKSUM_BYTES, b"\0")
-        return 2 * (content + crc32c(content).to_bytes(_CHECKSUM_BYTES))
+        slot = content + crc32c(content).to_bytes(_CHECKSUM_BYTES)
+        return slot.ljust(SLOT_POSITIONS[1], b"\0") + slot
 
 
 class FoundState(NamedTuple):
     """The result of reading the file."""
 
     stored: StoredState | None = None  # None: the file is missing, or both slots are damaged
-    is_intact: bool = False  # both slots hold `stored`
+    is_intact: bool = False  # both slots hold `stored`, and the bytes between them are undamaged
 
 
 def read_state(file_system: FileSystem, directory: str) -> FoundState:
@@ -82,20 +86,25 @@ def read_state(file_system: FileSystem, directory: str) -> FoundState:
             raise
         return FoundState()
     try:
-        slots = [_read_slot(file_system, descriptor, position) for position in (0, SECTOR_BYTES)]
+        slots = [_decode(_read(file_system, descriptor, position, SECTOR_BYTES)) for position in SLOT_POSITIONS]
+        data = _read(file_system, descriptor, 0, SLOT_POSITIONS[1] + SECTOR_BYTES)
     finally:
         file_system.close(descriptor)
     newest = max(filter(None, slots), key=lambda slot: slot.version, default=None)
-    return FoundState(newest, newest is not None and slots[0] == slots[1])
+    return FoundState(newest, newest is not None and data == newest.encode())
 
 
-def _read_slot(file_system: FileSystem, descriptor: int, position: int) -> StoredState | None:
+def _read(file_system: FileSystem, descriptor: int, position: int, size: int) -> bytes:
+    """Returns no bytes if the disk cannot read them."""
     try:
-        data = file_system.pread(descriptor, SECTOR_BYTES, position)
+        return file_system.pread(descriptor, size, position)
     except OSError as error:
         if not is_damage(error):
             raise
-        return None
+        return b""
+
+
+def _decode(data: bytes) -> StoredState | None:
     content, checksum = data[:-_CHECKSUM_BYTES], data[-_CHECKSUM_BYTES:]
     if len(data) < SECTOR_BYTES or crc32c(content) != int.from_bytes(checksum):
         return None

@@ -3,6 +3,10 @@
 When a segment and its summary disagree, a start must know which of them is the old one. So the log counts in its
 *generation* how often batches were replaced, and every summary repeats that number. A summary of the current generation
 is right, and a segment that contradicts it is wrong. An older summary proves nothing against its segment.
+
+Compaction begins a generation with each swap, but renews the other summaries only when it ends. Meanwhile the open log
+checks its files against the summaries in memory, whatever their generation. A start after a kill finds old summaries.
+It still trusts the segments that match them, and reads the others.
 """
 
 from __future__ import annotations
@@ -45,7 +49,7 @@ class Summaries:
             summary = SegmentSummary(
                 self._state.topic_id,
                 self._storage.topic_partition.partition,
-                *self._state.stored.version,
+                *self._state.durable_version,
                 segment.base_offset,
                 end_offset,
                 segment.size,
@@ -81,7 +85,7 @@ class Summaries:
         self._renew()
 
     def _renew(self) -> None:
-        generation, cleaned_by = self._state.stored.version
+        generation, cleaned_by = self._state.durable_version
         for segment in self._segments:
             if segment.summary is not None and segment.summary.generation != generation:
                 self._write(segment, segment.summary._replace(generation=generation, cleaned_by=cleaned_by))

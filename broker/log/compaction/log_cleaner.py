@@ -315,6 +315,8 @@ class LogCleaner:
             raise
         finally:
             self._running = None
+            if not log.closed and log.failure is None:
+                log.internals.summaries.write_missing()  # each swap has made all summaries old ones
         if log.truncations != truncations:
             return False
         log.compaction.cleaned_to = Offset(offsets.end_offset)
@@ -356,9 +358,8 @@ async def _swap_in(log: PartitionLog, old: list[Segment], new: Segment, truncati
         return False
     new.adopt(log.storage.pool)
     is_replaced = await log.internals.old_segments.replace(old, new)
-    if is_replaced and not log.closed:
-        log.internals.summaries.next_generation()
-        log.internals.summaries.write_missing()
+    if is_replaced and not log.closed and not new.removed and new is not log.segments.active:
+        log.internals.summaries.write(new)
     return is_replaced
 
 

@@ -72,7 +72,7 @@ class Checkpointer:
             cleaned={log.topic_partition: log.compaction.cleaned_to for log in logs if log.compaction.cleaned_to},
             facts={
                 log.topic_partition: LogFacts(
-                    log.topic_id, log.missing_up_to, _latest_epoch(log), log.state.stored.version
+                    log.topic_id, log.missing_up_to, _latest_epoch(log), log.state.durable_version
                 )
                 for log in logs
             },

@@ -18,7 +18,7 @@ from ..log_storage import LogStorage
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX
 from ..segments.segment import INDEX_SUFFIX, SUMMARY_SUFFIX, Segment, file_name
 from ..segments.segment_summary import SegmentSummary
-from ..state_file import NO_GAPS, StateVersion, StoredState
+from ..state_file import NO_GAPS, NO_GENERATION, Doubt, StateVersion, StoredState
 from .log_files import LogFiles, placeholder_id
 from .segment_facts import compare, confirmed_bytes, has_other_last_batch, set_file_aside
 from .segment_recovery import was_compacted
@@ -52,7 +52,9 @@ class FileCheck:
         self._segments = segments
         self._last_run = last_run
         stored = files.state.stored
-        self.stored = stored if stored is not None and self._is_own(stored) else None
+        own = stored if stored is not None and self._is_own(stored) else None
+        self.doubt = Doubt.NONE if own is None else own.doubt
+        self.stored = None if own is None or own.generation == NO_GENERATION else own
         found = (files.summary(segment.base_offset) for segment in segments)
         self.summaries = {e.base_offset: e for e in found if isinstance(e, SegmentSummary) and self._is_own(e)}
         versions = [each.version for each in (self.stored, *self.summaries.values()) if each is not None]
@@ -72,7 +74,7 @@ class FileCheck:
         return found.partition == name.partition and found.topic_id in (self._topic_id, placeholder_id(name.topic))
 
     def _is_current(self, summary: SegmentSummary) -> bool:
-        return self._in_folder is not None and summary.generation == self._in_folder.generation
+        return self.newest is not None and summary.generation == self.newest.generation
 
     def _judge_state(self) -> State:
         if self.stored is None:
@@ -94,8 +96,8 @@ class FileCheck:
                 return _ANYWHERE
         return None
 
-    def log_facts(self, end_offset: int) -> LogFacts:
-        """Returns the facts about the log, once it is known to end at `end_offset`."""
+    def log_facts(self, end_offset: int = _ANYWHERE) -> LogFacts:
+        """Returns the facts about the log. Until its end is known, it does not count as shorter."""
         generation = 0 if self.newest is None else self.newest.generation
         return LogFacts(
             state=self.state,

@@ -49,7 +49,7 @@ from ..segments.segment import (
 )
 from ..segments.segment_list import SegmentList
 from ..segments.segment_swap import complete_swaps
-from ..state_file import Doubt, StoredState
+from ..state_file import NO_GENERATION, Doubt, StoredState
 from .epoch_checkpoint import EpochCheckpoint, epochs_below
 from .epoch_recovery import EpochRun, EpochVerdict, decide_epochs, runs_of
 from .file_check import FileCheck, LastRun
@@ -248,20 +248,29 @@ class LogLoader:
     # -- the state file
 
     def _open_state(self) -> LogState:
-        """A file that is lost or old stays as it is until `_settle_state`, so a killed start finds the same again."""
+        """A file that is lost or old counts as such until `_settle_state`, so a killed start finds the same again."""
         check = self._check
         stored = check.stored or StoredState(self._place.topic_id, self._name.partition, generation=self._now_ms)
         if check.state is not State.CURRENT:
             stored = stored._replace(truncation_pending=True)  # nobody knows
-        return LogState(self._storage, stored)
+        state = LogState(self._storage, stored)
+        if decide(check.log_facts()) is Verdict.SET_ASIDE:
+            # Recovery will remove the summaries that show this. `_settle_state` decides again when the end is known.
+            if check.stored is None:
+                stored = stored._replace(generation=NO_GENERATION, cleaned_by=0)
+            state.store_if_space(stored._replace(doubt=Doubt.OLD_SEGMENTS))
+        return state
 
     def _settle_state(self, end: Offset, epochs: EpochCache) -> None:
         check, state = self._check, self._state
-        verdict, stored = decide(check.log_facts(end)), state.stored._replace(topic_id=self._place.topic_id)
+        verdict = decide(check.log_facts(end))
+        stored = state.stored._replace(topic_id=self._place.topic_id, doubt=check.doubt)
         if verdict is not Verdict.TRUST and check.state is not State.CURRENT and check.gaps_end is not None:
             # Assume the worst: compaction has reached the log end, and removed every committed tombstone and marker.
-            if end >= stored.cleaned_by:
-                stored = stored._replace(cleaned_by=end, cleaned_by_epoch=epochs.epoch_for_offset(end - 1) or 0)
+            known = 0 if check.newest is None else check.newest.cleaned_by  # past the end while a follower copies
+            if end >= stored.cleaned_by or known > stored.cleaned_by:
+                epoch = epochs.epoch_for_offset(end - 1) or 0
+                stored = stored._replace(cleaned_by=max(end, known), cleaned_by_epoch=epoch)
             committed = self._last_run.committed or 0
             removed_below = min(end, committed) if committed > self._start else end
             stored = stored._replace(removed_below=removed_below, copied_clean_below=0)
@@ -269,7 +278,7 @@ class LogLoader:
             logger.error("old_segments_found folder=%s", self._place.directory)
             stored = stored._replace(doubt=Doubt.OLD_SEGMENTS)
         elif self._is_id_presumed:
-            stored = stored._replace(doubt=Doubt.PRESUMED_ID)
+            stored = stored._replace(doubt=max(stored.doubt, Doubt.PRESUMED_ID))
         sizes = {segment.base_offset: segment.size for segment in self._segments}
         has_shrunk = self._shortening is not None or any(
             summary.size > sizes.get(base_offset, 0) for base_offset, summary in check.summaries.items()
@@ -279,6 +288,8 @@ class LogLoader:
             stored = stored._replace(generation=check.newest.generation + 1)
         if has_changed or stored != state.stored or not self._files.state.is_intact:
             state.store_if_space(stored)
+        if check.state is not State.CURRENT:  # if the disk is full, the other files must go on showing that
+            state.durable_version = stored.version
         if not self._files.state.is_intact or verdict is Verdict.REBUILD:
             self._storage.note_rebuilt(f"{state.path} is damaged, old or missing", "the other files")
         if state.explained_to < self._start:  # otherwise the next checkpoint would pass for an explanation

@@ -10,6 +10,8 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from klamm.broker.log.state_file import SLOT_POSITIONS, STATE_FILE
+
 SECTOR_BYTES: Final = 512
 HEADER_BYTES: Final = 21
 """Base offset, length, leader epoch, magic and CRC of a batch: the part that the CRC does not cover."""
@@ -58,11 +60,17 @@ def _damage_folder(folder: Path, old_copy: Path, random: Random) -> str:
     return f"{name}/: deleted"
 
 
+def _any_position(path: Path, size: int, random: Random) -> int:
+    if path.name == STATE_FILE:  # most of it is padding, so aim at a slot
+        return min(random.choice(SLOT_POSITIONS) + random.randrange(SECTOR_BYTES), size - 1)
+    return random.randrange(size)
+
+
 def _flip_bit(path: Path, _: Path, random: Random) -> str:
     content = path.read_bytes()
     if not content:
         return ""
-    position = random.randrange(len(content))
+    position = _any_position(path, len(content), random)
     if path.suffix == ".log" and random.random() < 0.3:
         position = min(random.choice(_batch_positions(content)) + random.randrange(HEADER_BYTES), len(content) - 1)
     bit = random.randrange(8)
@@ -74,7 +82,7 @@ def _zero_sector(path: Path, _: Path, random: Random) -> str:
     size = path.stat().st_size
     if not size:
         return ""
-    position = random.randrange(0, size, SECTOR_BYTES)
+    position = _any_position(path, size, random) // SECTOR_BYTES * SECTOR_BYTES
     _overwrite(path, position, bytes(min(SECTOR_BYTES, size - position)))
     return f"the sector at {position} zeroed"
 

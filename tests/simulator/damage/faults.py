@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
+from klamm.broker.log.state_file import SLOT_POSITIONS, STATE_FILE
 from klamm.proto.errors import KafkaError
 from klamm.proto.records.batch import batches
 from simulator.damage.copies import BROKER_FOLDER, is_segment, partition_named_by
@@ -98,6 +99,8 @@ def _damage(world: ClusterWorld, node: BrokerNode | ControllerNode, path: str, r
     if way == "lose":
         return damage.lose(node, path)
     position = random.randrange(len(content))
+    if path.endswith(STATE_FILE):  # most of it is padding, so aim at a slot
+        position = min(random.choice(SLOT_POSITIONS) + position % SECTOR_BYTES, len(content) - 1)
     if is_segment(path) and random.random() < 0.4:
         # No CRC covers the first bytes of a batch, and nothing shows a cut between two batches.
         position = random.choice(_batch_positions(content)) + (random.randrange(17) if way == "flip" else 0)

@@ -13,7 +13,7 @@ from klamm.broker.log.state_file import STATE_FILE, FoundState, read_state
 from klamm.proto.identifiers import Offset
 
 STATE = f"{DIRECTORY}/{STATE_FILE}"
-SLOT_BYTES = 512
+BLOCK_BYTES = 4096
 
 
 def test_creating_a_log_does_not_wait_for_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -27,7 +27,7 @@ def test_rule_40_a_write_that_is_torn_at_any_byte_leaves_the_old_state_or_the_ne
     disk = FakeFileSystem()
     old = new_log(disk).state.stored
     new = old._replace(cleaned_by=7, removed_below=5)
-    for size in range(2 * SLOT_BYTES):
+    for size in range(len(new.encode())):
         disk.overwrite(STATE, new.encode()[:size] + old.encode()[size:])
         assert read_state(disk, DIRECTORY).stored in (old, new)
 
@@ -41,9 +41,9 @@ def test_rule_40_one_damaged_slot_loses_nothing_and_is_rewritten(slot: int, is_u
     log.state.set_removal_marks(4, 6)
     disk.crash()
     if is_unreadable:
-        disk.fail_sector(STATE, slot * SLOT_BYTES, (slot + 1) * SLOT_BYTES)
+        disk.fail_sector(STATE, slot * BLOCK_BYTES, (slot + 1) * BLOCK_BYTES)
     else:
-        disk.flip_bit(STATE, 8 * (slot * SLOT_BYTES + 60))
+        disk.flip_bit(STATE, 8 * (slot * BLOCK_BYTES + 60))
     assert reopened(disk).state.stored == log.state.stored
     assert read_state(disk, DIRECTORY) == FoundState(log.state.stored, is_intact=True)
 
@@ -90,3 +90,43 @@ def test_rule_41_an_old_state_file_is_noticed_and_costs_nothing(clean: bool, com
     assert log.state.cleaned_by >= cleaned_by and log.state.removed_below > 0
     assert any(STATE_FILE in message for _, message in second.manager.rebuilt.take())
     assert not list(second.restarted().manager.rebuilt.take())
+
+
+def test_rule_41_a_rebuilt_state_file_keeps_what_the_other_files_know_of_compaction() -> None:
+    leader, follower = CleanedDisk(), CleanedDisk()
+    for index in range(60):
+        append_keyed(leader.log, (b"key-%d" % (index % 5), b"%d" % index), (b"single-%d" % index, b"x"))
+    assert leader.clean()
+    end = leader.log.log_end_offset
+    follower.log.append_as_follower(leader.log.read(Offset(0), max_bytes=1, end_offset=end), gaps=True, cleaned_by=end)
+    assert run_in_line(follower.manager.shutdown())
+    follower.disk.overwrite(STATE, None)
+    log = CleanedDisk(follower.disk).log
+    assert (log.state.cleaned_by, log.compaction.is_complete_below(log.log_end_offset)) == (end, False)
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_change_that_a_full_disk_did_not_take_is_written_by_the_next_flush(is_closed: bool) -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk)
+    append(log, b"v")
+    disk.capacity, disk.overwrites_in_place = 0, False
+    log.state.note_old_segments()
+    disk.heal()
+    if is_closed:
+        log.close()
+    else:
+        run_in_line(log.flush())
+    assert log.state.has_old_segments and disk.files[STATE].durable == log.state.stored.encode()
+
+
+@pytest.mark.parametrize("is_state_lost", [False, True])
+def test_a_log_can_be_emptied_if_there_is_no_space_for_its_state_file(is_state_lost: bool) -> None:
+    disk = FakeFileSystem()
+    log = new_log(disk)
+    append(log, b"v")
+    if is_state_lost:
+        disk.overwrite(STATE, None)
+    disk.capacity, disk.overwrites_in_place = 0, is_state_lost
+    log.truncate_fully_and_start_at(Offset(7))
+    assert (log.failure, log.log_start_offset, content(log)) == (None, 7, b"")

@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from itertools import count
 
 import pytest
 from harness.fake_clock import FakeClock
-from harness.fake_file_system import FakeFileSystem
+from harness.fake_file_system import FakeFileSystem, Killed
 from harness.keyed_logs import append_keyed, run_in_line
 from harness.log_builder import content
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
+from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition
 from klamm.proto.records.batch import batches
 
 from .test_damaged_files import KEY, base_of, ranges, segments_of, set_aside
 
 FIRST, SUMMARY = (f"/data/t-0/{0:020}{suffix}" for suffix in (".log", ".summary"))
+STATE = "/data/t-0/klamm-state"
 
 
 class Folder:
@@ -301,3 +305,144 @@ def test_rule_41_segments_from_before_a_join_stay_and_are_marked_as_old(stop: st
         log = folder.log()
         assert (content(log), set_aside(folder.disk), ranges(log)) == (expected, [], [])
         assert (log.state.has_old_segments, log.compaction.cleaned_to) == (True, 0)
+
+
+def with_old_files(what: str) -> Folder:
+    """A stopped broker. Files from before a compaction that joined two segments were copied into its log."""
+    folder = Folder()
+    for keys in ("ab", "ac"):
+        folder.write(keys)
+        folder.roll()
+    older = {path: data for path, data in folder.disk.contents().items() if "/t-0/" in path and data}
+    assert run_in_line(folder.manager.cleaner.clean_filthiest())
+    folder.write("x")
+    folder.roll()
+    assert run_in_line(folder.manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    for path, data in older.items():
+        if what == "all files" or path.endswith(".log"):
+            folder.disk.overwrite(path, data)
+    if what == "segments, and no state file":
+        folder.disk.overwrite(STATE, None)
+    return folder
+
+
+@pytest.mark.parametrize("what", ["segments", "all files", "segments, and no state file"])
+def test_rule_41_a_start_that_is_killed_at_any_step_does_not_forget_old_segments(what: str) -> None:
+    folder = with_old_files(what)
+    stopped = folder.disk.copy()
+    folder.start()
+    expected = folder.log().state.stored
+    assert folder.log().state.has_old_segments
+    for changes in count():
+        folder.disk = stopped.copy()
+        folder.disk.changes_until_kill = changes
+        with suppress(Killed):
+            folder.start()
+            break
+        folder.disk.crash()
+        folder.start()
+        stored = folder.log().state.stored
+        assert stored._replace(generation=expected.generation) == expected, changes
+
+
+def test_rule_41_a_folder_that_is_an_old_copy_as_a_whole_is_not_in_doubt() -> None:
+    folder = Folder()
+    folder.write("aab")
+    folder.compact()
+    older, expected = folder.disk.contents(), content(folder.log())
+    folder.write("bc")
+    folder.compact()
+    assert run_in_line(folder.manager.shutdown(broker_epoch=BrokerEpoch(7)))
+    folder.disk.lose_folder("/data/t-0")
+    folder.restart(lambda _: {path: data for path, data in older.items() if "/t-0/" in path}, "stopped")
+    log = folder.log()
+    assert (content(log), log.state.is_in_doubt, log.state.cleaned_by) == (expected, False, 3)
+
+
+@pytest.mark.parametrize("is_state_lost", [False, True])
+def test_rule_40_an_old_summary_costs_no_segment_if_only_the_checkpoint_shows_its_age(is_state_lost: bool) -> None:
+    folder = Folder()
+    folder.write("aabc")
+    folder.roll()
+    older = folder.disk.contents()
+    assert run_in_line(folder.manager.cleaner.clean_filthiest())
+    expected = content(folder.log())
+    folder.restart(lambda _: {SUMMARY: older[SUMMARY], STATE: b"" if is_state_lost else older[STATE]})
+    assert (content(folder.log()), set_aside(folder.disk), ranges(folder.log())) == (expected, [], [])
+
+
+def test_rule_40_a_summary_that_a_power_cut_brings_back_after_a_swap_costs_no_segment() -> None:
+    """The disk may keep the new segment's name, and lose the removal of the old summary."""
+    for changes in count():
+        folder = Folder()
+        folder.write("aabc")
+        folder.roll()
+        folder.manager.checkpointer.write()
+        older = folder.disk.contents()[SUMMARY]
+        folder.disk.changes_until_kill = changes
+        with suppress(Killed):
+            assert run_in_line(folder.manager.cleaner.clean_filthiest())
+            break
+        folder.disk.crash()
+        folder.disk.overwrite(SUMMARY, older)
+        folder.disk.overwrite(STATE, folder.disk.files[STATE].durable)
+        folder.start()
+        assert (set_aside(folder.disk), ranges(folder.log()), folder.log().state.is_in_doubt) == ([], [], False)
+
+
+@pytest.mark.parametrize("stop", ["clean", "killed"])
+def test_rule_41_a_generation_that_a_full_disk_did_not_take_is_no_sign_of_old_files(stop: str) -> None:
+    folder = Folder()
+    folder.write("aabc")
+    folder.compact()
+    folder.write("de")
+    folder.disk.capacity, folder.disk.overwrites_in_place = 0, False
+    folder.log().truncate_to(Offset(5))
+    folder.disk.heal()
+    folder.log().begin_segment(Offset(5), 0)  # which writes a summary
+    folder.restart(lambda _: {}, stop)
+    assert not folder.log().state.is_in_doubt
+    assert not [message for _, message in folder.manager.rebuilt.take() if STATE in message]
+
+
+def with_segments_to_compact(segments: int) -> Folder:
+    """Compaction will replace each of these segments on its own."""
+    folder = Folder()
+    for index in range(segments):
+        folder.write("a" + chr(ord("A") + index) + chr(ord("b") + index))
+        folder.roll()
+    folder.log().config = replace(folder.config, segment_bytes=folder.log().segments.containing(0).size + 10)
+    return folder
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_compaction_renews_the_summaries_once_however_it_ends(fails: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder, opened = with_segments_to_compact(20), []
+    log, real_open = folder.log(), folder.disk.open
+    generation = log.state.stored.generation
+
+    def noting_open(path: str, *, create: bool = False, read_only: bool = False) -> int:
+        opened.append(path)
+        return real_open(path, create=create, read_only=read_only)
+
+    monkeypatch.setattr(folder.disk, "open", noting_open)
+    if fails:
+        folder.disk.fail_next("sync", path_end=".log.cleaned", skip=10)
+    assert run_in_line(folder.manager.cleaner.clean_filthiest()) != fails
+    assert log.state.stored.generation >= generation + 10
+    assert sum(path.endswith(".summary") for path in opened) <= 2 * 20
+    summaries = [read_summary(folder.disk, segment.summary_path) for segment in list(log.segments)[:-1]]
+    assert {summary.generation for summary in summaries} == {log.state.stored.generation}
+
+
+def test_rule_40_the_old_summaries_that_a_killed_compaction_leaves_are_no_sign_of_old_files() -> None:
+    for changes in count():
+        folder = with_segments_to_compact(3)
+        folder.disk.changes_until_kill = changes
+        with suppress(Killed):
+            assert run_in_line(folder.manager.cleaner.clean_filthiest())
+            break
+        folder.disk.crash()
+        folder.restart(lambda _: {}, "killed")
+        log = folder.log()
+        assert (set_aside(folder.disk), ranges(log), log.state.is_in_doubt, log.log_end_offset) == ([], [], False, 9)
