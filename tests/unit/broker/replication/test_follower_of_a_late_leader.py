@@ -33,7 +33,13 @@ def follower() -> tuple[CleanedDisk, Partition]:
 def receive_end_of_epoch_0(partition: Partition) -> None:
     end = EpochEndOffset(epoch=0, end_offset=LEADERS_START)
     partition.apply_leader_response(
-        response(partition, diverging_epoch=end, high_watermark=LEADERS_START, log_start_offset=LEADERS_START)
+        response(
+            partition,
+            diverging_epoch=end,
+            high_watermark=LEADERS_START,
+            log_start_offset=LEADERS_START,
+            explained_to=LEADERS_START,
+        )
     )
 
 

@@ -76,7 +76,7 @@ def test_a_log_that_failed_half_emptied_is_as_good_as_new_also_without_a_leader(
     disk.disk.fail_next("open", errno.ENOSPC, path_end="00000000000000000005.log")
     with pytest.raises(KafkaStorageError):
         partition.apply_leader_response(
-            response(partition, error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=5)
+            response(partition, error_code=ErrorCode.OFFSET_OUT_OF_RANGE, log_start_offset=5, explained_to=5)
         )
     assert disk.log.failure is not None
     partition.follow(replace(image(leader=2, isr=(2,), epoch=2), leader=None))
