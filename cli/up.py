@@ -323,7 +323,7 @@ def print_logins(layout: ClusterLayout, folder_option: str) -> None:
         print(f"  export {FILE_VARIABLE}={shlex.quote(str(settings_path(layout.folder, 'klamm', ADMIN)))}")
         print(f"  export KLAMM_BOOTSTRAP_SERVERS={layout.bootstrap_servers}")
         return
-    print(f"The klamm command logs in as {ADMIN} automatically. The user {APP} may do nothing yet.")
+    print(f"The klamm command logs in as {ADMIN}. The user {APP} may do nothing yet.")
     print("For example, let it write to a topic:")
     print(f"  klamm acls add --allow-principal User:{APP} --producer --topic orders")
 

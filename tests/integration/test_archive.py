@@ -448,7 +448,7 @@ def test_a_topic_that_has_come_back_empty_gets_all_records_or_an_error(
             admin.delete_topics(["large"])
             admin.create_topics([NewTopic("large", 1, 1)])
             if is_refused:
-                monkeypatch.setitem(restoring._WITH_LARGE_RECORDS, "max.message.bytes", "1000")
+                monkeypatch.setitem(restoring._WHILE_RESTORING, "max.message.bytes", "1000")
                 with pytest.raises(KafkaError, match=r"large-0 is not complete.*delete the topic"):
                     asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source))
             else:

@@ -109,7 +109,7 @@ def _min_version(api: Api) -> int:
 
 def _features(version: int, metadata_version: int, metadata_end_offset: int) -> dict[str, Any]:
     schema = _schema(version)
-    finalized = {**FIXED_LEVELS, METADATA_VERSION_FEATURE: metadata_version}
+    finalized = [*FIXED_LEVELS.items(), (METADATA_VERSION_FEATURE, metadata_version)]
     return {
         "supported_features": tuple(
             make(schema.SupportedFeatureKey, name=name, min_version=lowest, max_version=highest)
@@ -120,7 +120,7 @@ def _features(version: int, metadata_version: int, metadata_end_offset: int) -> 
         "finalized_features_epoch": metadata_end_offset,
         "finalized_features": tuple(
             make(schema.FinalizedFeatureKey, name=name, min_version_level=level, max_version_level=level)
-            for name, level in sorted(finalized.items())
+            for name, level in sorted(finalized)
             if level  # a broker that has no metadata yet does not know metadata.version
         ),
     }
