@@ -38,6 +38,7 @@ def python(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.integration
+@pytest.mark.full
 def test_a_round_of_the_registry_campaign_passes_and_leaves_no_folder(tmp_path: Path) -> None:
     done = python("-m", "campaigns", "registry", "--rounds=1", "--only=kill-leader", "--seed=1")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -45,6 +46,7 @@ def test_a_round_of_the_registry_campaign_passes_and_leaves_no_folder(tmp_path: 
 
 
 @pytest.mark.integration
+@pytest.mark.full
 def test_a_lost_record_fails_the_run_and_keeps_its_files(tmp_path: Path) -> None:
     done = python("-c", LOSE_RECORDS)
     assert done.returncode == 1, done.stdout + done.stderr

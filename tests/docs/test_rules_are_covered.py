@@ -26,6 +26,7 @@ def names() -> frozenset[str]:
     return frozenset(name for path in TESTS.rglob("*.py") for name in _TEST.findall(path.read_text()))
 
 
+@cache
 def rules_of(name: str) -> set[str]:
     """The rules in a test's name: `test_rule_9_and_11_...` has two, and so has `test_t1_t3_...`."""
     rules = {number for found in _NUMBERS.findall(name) for number in re.findall(r"\d+", found)}

@@ -23,7 +23,7 @@ from klamm.client.operations.archive.restore import restore
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 EVERYWHERE = ConfigResource(ConfigResourceType.BROKER, "")
 
 

@@ -29,7 +29,7 @@ from klamm.proto import broker_pb2, controller_pb2, forwarding_pb2, raft_pb2, re
 from klamm.proto.broker_pb2 import FetchRequest, PartitionProduceRequest, ProduceRequest
 from klamm.proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 MEBIBYTE = 1 << 20
 CALL_MS = int(CALL_SECONDS * 1000)
@@ -204,7 +204,6 @@ def _while_served(cluster: LocalCluster, seconds: float, check: Callable[[], Non
         check()
 
 
-@pytest.mark.full
 def test_a_produce_stream_whose_answers_are_never_read(cluster: LocalCluster) -> None:
     """The broker stops reading such a client, by the transport's own flow control, and keeps a bounded rest."""
     # The long topic names make every answer large: it is the answers that the client leaves unread.

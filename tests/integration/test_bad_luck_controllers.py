@@ -213,6 +213,7 @@ def test_rule_18_a_torn_tail_that_was_never_synced_is_cut_off(cluster: LocalClus
     assert f"journal_tail_cut file={path}" in node_log(cluster, victim)[logged_before:]
 
 
+@pytest.mark.full
 def test_rule_25_an_entry_damaged_under_a_killed_controller(cluster: LocalCluster, victim: str) -> None:
     """Killed, it could not note how far it had synced; but a later sync's entry follows, so this one was durable."""
     path = cluster.layout.node(victim).data_folder / JOURNAL
@@ -234,6 +235,7 @@ def test_rule_25_an_entry_damaged_under_a_killed_controller(cluster: LocalCluste
     cluster.start_node(victim)
 
 
+@pytest.mark.full
 def test_rule_25_the_way_out_works(cluster: LocalCluster, records: AckedRecords, victim: str) -> None:
     """What the error tells to do: set aside and re-admitted, it learns all and counts again."""
     node = cluster.layout.node(victim)
@@ -257,6 +259,7 @@ def test_rule_25_the_way_out_works(cluster: LocalCluster, records: AckedRecords,
     records.assert_all_there()
 
 
+@pytest.mark.full
 def test_rule_25_a_quorum_of_damaged_controllers_forgets_nothing(cluster: LocalCluster, records: AckedRecords) -> None:
     """Two of three damaged: no majority, so nothing is decided; with the files back, all is there."""
     active = cluster.wait_until(cluster.active_controller, what="an active controller")
@@ -279,6 +282,7 @@ def test_rule_25_a_quorum_of_damaged_controllers_forgets_nothing(cluster: LocalC
         assert {f"topic-{number}" for number in range(2 * SNAPSHOT_ENTRIES)} <= set(admin.list_topics())
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("combined", [False, True])
 def test_rule_25_the_only_controller_waits_for_a_human(tmp_path: Path, combined: bool) -> None:
     """With another exit code systemd would start it again and again, be it a process of its own or a combined node."""

@@ -152,6 +152,7 @@ def _on_small_disk(spec: NodeSpec, *, new_quorum: bool) -> Sequence[str]:
     return ["unshare", "--mount", "sh", "-c", f"{mount} && exec {shlex.join(command)}"]
 
 
+@pytest.mark.full
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="needs leave to mount a tmpfs")
 def test_rule_27_a_full_disk_stops_neither_the_broker_nor_the_partition() -> None:
     if not _may_mount():
@@ -219,6 +220,7 @@ def test_rule_18_a_bit_flipped_while_the_broker_was_down(
     _assert_healed(cluster, records, victim, offset)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("where", ["head", "middle", "tail"])
 def test_a_bit_flipped_under_the_running_leader_is_never_served(
     cluster: LocalCluster, records: AckedRecords, where: str
@@ -234,6 +236,7 @@ def test_a_bit_flipped_under_the_running_leader_is_never_served(
     _assert_healed(cluster, records, victim, offset)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("where", ["head", "tail"])
 def test_a_bit_flipped_under_a_running_follower_is_never_served(
     cluster: LocalCluster, records: AckedRecords, where: str
@@ -252,6 +255,7 @@ def test_a_bit_flipped_under_a_running_follower_is_never_served(
     _assert_healed(cluster, records, victim, offset)
 
 
+@pytest.mark.full
 def test_rule_39_a_batch_that_is_damaged_everywhere_is_given_up_by_the_operator(
     cluster: LocalCluster, records: AckedRecords
 ) -> None:

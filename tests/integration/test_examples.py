@@ -14,7 +14,7 @@ from harness.free_ports import free_range
 from harness.repository import ROOT
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
 def example(name: str) -> list[str]:
@@ -57,7 +57,6 @@ def test_a_schema_evolves_and_a_field_without_a_default_is_refused(klamm: Kit) -
     assert read == ["read {'item': 'lamp', 'quantity': 1}", "read {'item': 'chair', 'quantity': 4}"]
 
 
-@pytest.mark.full
 def test_members_share_partitions_and_go_on_at_the_commit(klamm: Kit) -> None:
     for _ in range(2):
         lines = run(example("groups_and_offsets.py"))
@@ -103,7 +102,6 @@ def web_service(klamm: Kit) -> Iterator[Any]:
     assert "Traceback" not in service.output
 
 
-@pytest.mark.full
 def test_the_web_service_counts_orders_and_knows_them_after_a_restart(klamm: Kit) -> None:
     with web_service(klamm) as client:
         assert client.post("/orders", json={"item": "tea", "quantity": 2}).status_code == 201
@@ -113,7 +111,6 @@ def test_the_web_service_counts_orders_and_knows_them_after_a_restart(klamm: Kit
         klamm.wait_until(lambda: client.get("/totals").json() == {"tea": 3})
 
 
-@pytest.mark.full
 def test_a_killed_leader_loses_no_record() -> None:
     before, killed, acknowledged, during, read, after = run(example("kill_a_broker.py"))
     leader = killed.removeprefix("killed broker ")

@@ -16,7 +16,7 @@ import pytest
 from harness.waiting import wait_for
 from klamm.deploy.image import health
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 
 def free_ports(count: int) -> list[int]:

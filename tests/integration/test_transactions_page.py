@@ -12,7 +12,7 @@ from klamm.client import Consumer, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 PROGRAMS = [sample("transactions-sdk"), sample("transactions-confluent")]
 

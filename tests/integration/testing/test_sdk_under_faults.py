@@ -20,7 +20,7 @@ from klamm.faults.fault_rule import Action, FaultRule, Selector
 from klamm.proto import errors
 from klamm.testing import Kit
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.full]
 
 TRIES_ALL = bool(os.environ.get("ALL_FAULTS"))
 ORDERS = TopicPartition("orders", 0)
