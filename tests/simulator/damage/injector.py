@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.controller.raft.journal import Journal
+from klamm.proto.errors import InvalidRequestError
 from simulator.damage.copies import BROKER_FOLDER, Copies, Record, is_segment, partition_named_by, segments_of
 from simulator.machine.process import Process
 
@@ -52,6 +53,7 @@ class Injector:
         self.is_quorum_behind = False  # then, all brokers know more than the old copies
         self.on_recovered: Callable[[MetadataImage], None] = lambda _: None
         self.has_moved_clocks = False
+        self.deleted_names: set[str] = set()  # the brokers whose `meta.properties` the operator has deleted
         self.on_damage: Callable[[BrokerNode, str | None], None] = lambda *_: None
         """Called with the partition whose segments were damaged or exchanged; None stands for all."""
         self.waits_rightly: Callable[[PartitionImage], bool] = lambda _: False
@@ -225,6 +227,11 @@ def folder_of(node: Any) -> str:
 def is_told_to_delete_name(error: BaseException | None) -> bool:
     """True if a broker has refused its folder, because `meta.properties` and its copy are damaged."""
     return isinstance(error, LogDirectoryError) and f"delete {NAME_FILE}" in str(error)
+
+
+def is_told_to_pass_log_dir_lost(error: BaseException | None) -> bool:
+    """True if the controllers have refused a broker, because its former folder has the last copy of a partition."""
+    return isinstance(error, InvalidRequestError) and "--log-dir-lost" in str(error)
 
 
 def _is_in(path: str, folder: str) -> bool:

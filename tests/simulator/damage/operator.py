@@ -14,11 +14,11 @@ from klamm.controller.raft.quorum_folder import readmit
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.administration import operate
 from simulator.damage.faults import reset_clocks
-from simulator.damage.injector import CONTROLLER_FOLDER, NAME_FILE, is_told_to_delete_name
+from simulator.damage.injector import CONTROLLER_FOLDER, NAME_FILE, is_told_to_delete_name, is_told_to_pass_log_dir_lost
 from simulator.damage.lost_quorum import recover
 from simulator.ledger import Place
 from simulator.oracles.sight import problems_of
-from simulator.worlds.cluster import ClusterWorld, ControllerNode
+from simulator.worlds.cluster import BrokerNode, ClusterWorld, ControllerNode
 
 _LOOK_S: Final = 0.2
 _PATIENCE_S: Final = 4.0
@@ -50,13 +50,24 @@ class Operator:
             if self._world.damage.controller is not None:
                 self._look_after(self._world.damage.controller)
             for broker in self._world.brokers.values():
-                if not broker.running and is_told_to_delete_name(broker.exit_error):
-                    self._world.transcript.note(f"delete_name {broker.name}")
-                    self._world.damage.lose(broker, NAME_FILE)
-                    broker.exit_error, broker.is_log_dir_lost = None, True  # it may have the last copy of a partition
-                    broker.start()
+                if not broker.running:
+                    self._follow_refusal(broker)
             if self._is_healed:
                 self._decide_conflicts()
+
+    def _follow_refusal(self, broker: BrokerNode) -> None:
+        damage = self._world.damage
+        if is_told_to_delete_name(broker.exit_error):
+            self._world.transcript.note(f"delete_name {broker.name}")
+            damage.lose(broker, NAME_FILE)
+            damage.deleted_names.add(broker.name)
+        elif is_told_to_pass_log_dir_lost(broker.exit_error) and broker.name in damage.deleted_names:
+            self._world.transcript.note(f"log_dir_lost {broker.name}")
+            broker.is_log_dir_lost = True
+        else:
+            return
+        broker.exit_error = None
+        broker.start()
 
     def _look_after(self, node: ControllerNode) -> None:
         damage = self._world.damage

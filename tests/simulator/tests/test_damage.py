@@ -70,6 +70,22 @@ def test_rule_40_a_broker_whose_name_and_its_copy_are_damaged_comes_back_with_it
     assert "delete_name broker-1" in run_script(script).transcript
 
 
+def test_rule_40_a_broker_without_a_name_that_has_the_last_copy_comes_back_with_log_dir_lost() -> None:
+    async def script(world: ClusterWorld) -> None:
+        await first_segment(world)
+        for other in (2, 3):
+            world.brokers[other].kill()
+        await world.until(
+            lambda: world.damage.image.topics["t"].partitions[0].last_holders == (1,), "broker 1 has the last copy"
+        )
+        node = world.brokers[1]
+        node.kill()
+        for path in world.damage.files(node, "meta.properties*"):
+            assert world.damage.shorten(node, path, 55)
+
+    assert "log_dir_lost broker-1" in run_script(script, topic_configs={"min.insync.replicas": "1"}).transcript
+
+
 def test_damage_changes_no_run_without_it() -> None:
     plans = {seed: draw_mixed(seed) for seed in range(100)}
     assert all(plan.has_damage or plan in (draw(seed), with_two_disks(draw(seed))) for seed, plan in plans.items())

@@ -27,7 +27,7 @@ from klamm.controller.raft.journal import Journal
 from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from klamm.proto.records.batch import RecordBatchHeader, parse_header
 from simulator.damage.copies import Record, segments_of
-from simulator.damage.injector import is_told_to_delete_name
+from simulator.damage.injector import is_told_to_delete_name, is_told_to_pass_log_dir_lost
 from simulator.machine.process import current_process
 from simulator.oracles.durability.completeness import Completeness
 from simulator.oracles.durability.last_copy import LastCopyOracle
@@ -93,9 +93,11 @@ class DurabilityOracle:
 
     def has_provoked(self, where: str, error: BaseException) -> bool:
         """Rule 25: a controller stops if its files are damaged, and says what to do. So does a broker that cannot
-        tell whose folder it has."""
+        tell whose folder it has, and again if it has the last copy of a partition."""
         if is_told_to_delete_name(error):
             return any(node.name == where and self._damage.has_hit(node) for node in self._world.brokers.values())
+        if is_told_to_pass_log_dir_lost(error):
+            return where in self._damage.deleted_names
         damaged = self._damage.controller_when_copied if self._damage.is_quorum_lost else self._damage.controller
         return damaged is not None and where == damaged.name and isinstance(error, DataFolderError)
 
