@@ -219,11 +219,12 @@ class FolderClaim:
         self._properties = self._on_disk or self._properties
 
     def _refusal(self, message: str, kind: type[LogDirectoryError] = LogDirectoryError) -> LogDirectoryError:
-        """Without a checksum, damage cannot be told from a folder of another owner. Only the operator knows."""
+        """Without an intact copy, damage cannot be told from a folder of another owner. Only the operator knows."""
         if self._is_unchecked:
             message += (
                 f". If the directory does belong to this broker and this cluster, delete {self.folder}/"
-                f"{META_PROPERTIES}: the broker then keeps its logs, and writes the file again"
+                f"{META_PROPERTIES}: the broker then keeps its logs, and writes the file again. If it has the last "
+                "copy of a partition, also start it once with --log-dir-lost, which deletes nothing"
             )
         return kind(message)
 

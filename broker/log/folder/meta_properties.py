@@ -1,7 +1,14 @@
 """Whose data this is: `meta.properties` in the data folder, in Kafka's format (version 1), with the mark of Klamm.
 
-A copy with a checksum stands beside it. Without that, one flipped bit could make the folder pass for another disk,
-whose logs count for nothing (rule 40). The copy is no hidden file, so that `rm *` does not leave it behind.
+Its last line is a checksum, and a copy stands beside it. Without them, one flipped bit could make the folder pass for
+another disk, whose logs count for nothing (rule 40). The copy is no hidden file, so that `rm *` does not leave it
+behind. The first row that applies decides which of the two is used:
+
+    the file has the right checksum, or equals the copy    the file; a crash may have left an older copy
+    the file is Apache Kafka's                             neither: the folder is refused
+    the copy is intact, and names this broker              the copy
+    the copy is intact, and names another broker           the file, in which an operator has changed node.id
+    the copy is damaged or missing                         neither: the folder is refused
 """
 
 from __future__ import annotations
@@ -11,6 +18,8 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 from uuid import UUID
+
+from crc32c import crc32c
 
 from ....cluster.process.file_system import FileSystem, write_file_atomically
 from ....cluster.process.folder_owner import MARK, META_PROPERTIES, describe_kafka, parse_meta_properties
@@ -24,6 +33,7 @@ _VERSION: Final = "1"
 _FORMAT_KEY: Final = "klamm.format"
 _FORMAT: Final = "1"
 """The layout of Klamm's own files in a log directory. A broker refuses a directory with any other."""
+_CHECKSUM_LINE: Final = "klamm.crc32c={:08x}\n"
 _FOR_TESTS: Final = "test.cluster"
 _BROKER_DIRECTORY_ID: Final = "broker.directory.id"
 _SIBLING: Final = "sibling."
@@ -56,7 +66,8 @@ class MetaProperties:
         if self.broker_directory_id is not None:
             lines.append(f"{_BROKER_DIRECTORY_ID}={encode_uuid(self.broker_directory_id)}")
         lines += (f"{_SIBLING}{encode_uuid(each)}={quote(path)}" for each, path in self.siblings)
-        return "\n".join(lines) + "\n"
+        text = "\n".join(lines) + "\n"
+        return text + _CHECKSUM_LINE.format(crc32c(text.encode()))
 
 
 class FoundProperties(NamedTuple):
@@ -83,11 +94,16 @@ def read_meta_properties(
         data = None
     except CorruptFileError:
         data = b""
-    if copy is not None and data != copy and (data is None or _is_damaged(data, copy, folder)):
+    if copy is not None and data != copy and (data is None or _is_damaged(data)):
         properties = _parse(copy, folder)
         if node_id in (None, properties.node_id):
             return FoundProperties(properties, copy, is_damaged=True)
-    return None if data is None else FoundProperties(_parse(data, folder), data, lacks_copy=data != copy)
+    if data is None:
+        return None
+    properties = _parse(data, folder)
+    if copy is None and _is_damaged(data):
+        raise _damaged(f"{folder}/{META_PROPERTIES}", "its checksum is wrong")
+    return FoundProperties(properties, data, lacks_copy=data != copy)
 
 
 def read_copy(file_system: FileSystem, folder: str) -> bytes | None:
@@ -97,16 +113,13 @@ def read_copy(file_system: FileSystem, folder: str) -> bytes | None:
     return None
 
 
-def _is_damaged(data: bytes, copy: bytes, folder: str) -> bool:
-    """False for a valid file that somebody else has written."""
-    has_one_wrong_byte = len(data) == len(copy) and sum(a != b for a, b in zip(data, copy, strict=True)) == 1
-    if copy.startswith(data) or has_one_wrong_byte:
-        return True
-    try:
-        _parse(data, folder)
-    except LogDirectoryError:
-        return describe_kafka(data.decode(errors="replace")) is None
-    return False
+def _is_damaged(data: bytes) -> bool:
+    """True if the checksum is wrong or missing, unless Apache Kafka has written the file."""
+    content = data[: -len(_CHECKSUM_LINE.format(0))]
+    if data == content + _CHECKSUM_LINE.format(crc32c(content)).encode():
+        return False
+    has_own_keys = b"\nklamm." in data  # then it is not Kafka's, even if the mark is damaged
+    return has_own_keys or describe_kafka(data.decode(errors="replace")) is None
 
 
 def _parse(data: bytes, folder: str) -> MetaProperties:
@@ -137,9 +150,11 @@ def _parse(data: bytes, folder: str) -> MetaProperties:
         cluster_id = entries.get("cluster.id")
         return MetaProperties(node_id, directory_id, cluster_id, _FOR_TESTS in entries, of_broker, siblings)
     except (KeyError, ValueError) as error:
-        raise DirectoryFailedError(
-            f"{path} is damaged ({error}); restore it, or set log.dirs to another directory"
-        ) from error
+        raise _damaged(path, str(error)) from error
+
+
+def _damaged(path: str, reason: str) -> DirectoryFailedError:
+    return DirectoryFailedError(f"{path} is damaged ({reason}); restore it, or set log.dirs to another directory")
 
 
 def write_meta_properties(file_system: FileSystem, folder: str, content: bytes) -> None:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 from pathlib import Path
+from uuid import UUID
 
 import pytest
 from klamm.broker.__main__ import run
 from klamm.broker.config import BrokerConfig
+from klamm.broker.log.folder.meta_properties import MetaProperties
 from klamm.cluster.process.file_system import RealFileSystem
 from klamm.cluster.process.folder_owner import LOCK, META_PROPERTIES
+from klamm.proto.identifiers import BrokerId
 
 
 def exit_code(folder: Path) -> int:
@@ -20,7 +23,7 @@ def exit_code(folder: Path) -> int:
     return asyncio.run(run(config, log_dir_lost=False))
 
 
-@pytest.mark.parametrize("content", ["", "version=1\nklamm.format=1\nnode.id=7\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"])
+@pytest.mark.parametrize("content", ["", MetaProperties(BrokerId(7), UUID(int=1)).encode()], ids=["empty", "other"])
 def test_a_log_folder_that_is_damaged_or_another_brokers_waits_for_a_human(tmp_path: Path, content: str) -> None:
     (tmp_path / META_PROPERTIES).write_text(content)
     assert exit_code(tmp_path) == 2
@@ -30,9 +33,7 @@ def test_a_log_folder_that_cannot_be_had_now_may_be_had_later(tmp_path: Path) ->
     (tmp_path / "file").write_text("")
     assert exit_code(tmp_path / "file" / "data") == 1
     (tmp_path / "file").rename(tmp_path / META_PROPERTIES)
-    (tmp_path / META_PROPERTIES).write_text(
-        "# Klamm\nversion=1\nklamm.format=1\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"
-    )
+    (tmp_path / META_PROPERTIES).write_text(MetaProperties(BrokerId(1), UUID(int=1)).encode())
     lock = RealFileSystem().lock(str(tmp_path / LOCK))
     assert exit_code(tmp_path) == 1
     os.close(lock)

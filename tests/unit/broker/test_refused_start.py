@@ -112,8 +112,8 @@ def test_the_folder_of_another_broker(folder: Path) -> None:
 
 
 def test_the_folder_of_another_cluster(folder: Path) -> None:
-    path = folder / "meta.properties"
-    path.write_text(path.read_text().replace(CLUSTER_ID, "x" * 22))
+    content = (folder / "meta.properties").read_text().replace(CLUSTER_ID, "x" * 22)
+    write_meta_properties(RealFileSystem(), str(folder), content.encode())
     asyncio.run(refused(folder, LogDirectoryError, f"has data of another cluster .{'x' * 22}, not {CLUSTER_ID}"))
 
 

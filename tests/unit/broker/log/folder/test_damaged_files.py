@@ -20,6 +20,7 @@ from harness.log_builder import append, content, end, offsets, write
 from klamm.broker.log.checkpoints import write_topic_id
 from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
+from klamm.broker.log.folder.meta_properties import write_meta_properties
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.log_retention import delete_old_segments
 from klamm.broker.log.partition_log import PartitionLog
@@ -179,8 +180,56 @@ def test_nothing_is_rebuilt_or_missed_in_an_intact_folder(stop: str) -> None:
     assert (list(manager.rebuilt.take()), manager.short_logs, reports_clean(manager)) == ([], {}, stop != "rebooted")
 
 
+@pytest.mark.parametrize("lines_lost", [0, 1, 2])
+@pytest.mark.parametrize(
+    "harm",
+    [
+        (b"node.id=1", b"node.id=13"),
+        (b"directory.id=", b"directory.id=" + b"A" * 22 + b"\n#"),
+        (b"# Klamm", b"# Klemn"),
+    ],
+    ids=["node", "directory", "mark"],
+)
+def test_rule_40_the_copy_replaces_damaged_meta_properties_that_still_parse(
+    harm: tuple[bytes, bytes], lines_lost: int
+) -> None:
+    disk, path = stopped("clean"), "/data/meta.properties"
+    before = replace(opened(stopped("clean")).claim.properties, cluster_id="cluster")
+    write_meta_properties(disk, "/data", intact := before.encode().encode())
+    lines = intact.splitlines(keepends=True)
+    disk.overwrite(path, b"".join(lines[: len(lines) - lines_lost]).replace(*harm))
+    manager = opened(disk)
+    assert (manager.claim.properties, manager.claim.was_damaged) == (before, True)
+    assert disk.contents()[path] == intact
+
+
+def test_rule_40_intact_meta_properties_count_if_their_copy_is_older() -> None:
+    """A broker that is killed between its writes of the two files leaves this."""
+    disk, path = stopped("clean"), "/data/meta.properties"
+    older = opened(stopped("clean")).claim.properties
+    write_meta_properties(disk, "/data", replace(older, cluster_id=None).encode().encode())
+    disk.overwrite(path, replace(older, cluster_id="cluster").encode().encode())
+    manager = opened(disk)
+    assert (manager.cluster_id, manager.claim.was_damaged) == ("cluster", False)
+
+
+def test_rule_40_a_copy_that_was_left_behind_does_not_replace_kafkas_meta_properties() -> None:
+    disk = stopped("clean")
+    disk.overwrite("/data/meta.properties", b"version=1\nnode.id=1\ncluster.id=klamm.test\n")
+    with pytest.raises(LogDirectoryError, match="Apache Kafka"):
+        opened(disk)
+
+
 @pytest.mark.parametrize("copy", [None, b"damaged"])
-@pytest.mark.parametrize("harm", [(b"node.id=1", b"node.id=3"), (b"=cluster", b"=bluster"), (b"version", b"wersion")])
+@pytest.mark.parametrize(
+    "harm",
+    [
+        (b"node.id=1", b"node.id=3"),
+        (b"=cluster", b"=bluster"),
+        (b"version", b"wersion"),
+        (b"cluster.id", b"bluster.id"),
+    ],
+)
 def test_rule_40_the_operator_is_told_how_to_keep_the_logs_of_a_folder_without_a_name(
     harm: tuple[bytes, bytes], copy: bytes | None
 ) -> None:
