@@ -131,8 +131,9 @@ mypy_for = @echo mypy --platform $(1); \
 # The generator of the gRPC code is optional, because it needs an old Python.
 check: dev  ## check style, types, layers and the generated gRPC code
 	@if test -z "$(GENERATOR_PYTHON)"; then echo "$(NO_GENERATOR), so the generated code is not checked."; else \
-	  before="$$(cat proto/*_pb2* | cksum)"; $(MAKE) --no-print-directory proto || exit 1; test "$$before" = "$$(cat proto/*_pb2* | cksum)" || \
-	  { echo "The generated code in proto/ was out of date. Commit the new files."; exit 1; }; fi
+	  rm -rf $(GENERATOR)/klamm && $(MAKE) --no-print-directory proto PROTO_OUT=$(GENERATOR) || exit 1; \
+	  test "$$(cat $(GENERATOR)/klamm/proto/*_pb2*.py* | cksum)" = "$$(cat proto/*_pb2*.py* | cksum)" || \
+	  { echo "The generated code in proto/ is out of date. Run: make proto"; exit 1; }; fi
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
@@ -155,6 +156,7 @@ chaos: dev  ## inject faults into a cluster of real processes and check the resu
 # Code of newer generators needs newer versions of protobuf and grpcio than Klamm supports. This generator needs Python
 # 3.11 or 3.12 and an old protobuf, so it has its own environment.
 GENERATOR := $(VENV)/generator
+PROTO_OUT := .types
 GENERATOR_PACKAGES := grpcio-tools==1.62.3 'setuptools<81'
 GENERATOR_PYTHONS := $(PYTHON) python3.12 python3.11 $(wildcard $(HOME)/.pyenv/versions/3.1[12].*/bin/python)
 GENERATOR_PYTHON = $(shell for python in $(GENERATOR_PYTHONS); do \
@@ -169,9 +171,9 @@ $(GENERATOR)/.made: Makefile | $(BIN)/python
 	@touch $@
 
 proto: dev $(GENERATOR)/.made  ## generate the gRPC code again
-	cd .types && ../$(GENERATOR)/bin/python -m grpc_tools.protoc -I. --python_out=. --grpc_python_out=. \
+	cd .types && ../$(GENERATOR)/bin/python -m grpc_tools.protoc -I. --python_out=../$(PROTO_OUT) --grpc_python_out=../$(PROTO_OUT) \
 	  --plugin=protoc-gen-mypy=../$(BIN)/protoc-gen-mypy --plugin=protoc-gen-mypy_grpc=../$(BIN)/protoc-gen-mypy_grpc \
-	  --mypy_out=quiet:. --mypy_grpc_out=quiet:. klamm/proto/*.proto
+	  --mypy_out=quiet:../$(PROTO_OUT) --mypy_grpc_out=quiet:../$(PROTO_OUT) klamm/proto/*.proto
 
 $(VENV)/.docs: pyproject.toml | $(BIN)/python
 	@echo "Installing the tools that build the site"
