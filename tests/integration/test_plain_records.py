@@ -49,7 +49,7 @@ def jobs(count: int, partitions: int = 3) -> list[pb.NewRecord]:
 
 
 def test_every_broker_writes_and_reads_every_partition(admin: Admin, clients: dict[int, PlainClient]) -> None:
-    topic = new_topic(admin)
+    topic = new_topic(admin, **{"retention.ms": "-1"})  # or retention may delete these old records
     headers = [pb.Header(key="empty", value=b""), pb.Header(key="null")]
     keyed = [pb.NewRecord(key=b"%d" % n, value=b"v", headers=headers, timestamp_ms=1_000 + n) for n in range(20)]
     published = clients[1].publish(topic, *keyed, pb.NewRecord(key=b"", partition=2))

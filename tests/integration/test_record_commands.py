@@ -66,13 +66,14 @@ def test_a_copy_is_exact(run: Run, klamm_cluster: LocalCluster, klamm_topic: str
         (b"\xfe", b"null", [], 0, -1),
     ]
     for topic in (klamm_topic, f"{klamm_topic}-copy"):
-        run(f"topics create {topic} -p 3")
+        run(f"topics create {topic} -p 3 --config retention.ms=-1")  # or retention may delete these old records
     with Producer(bootstrap_servers=klamm_cluster.bootstrap_servers) as producer:
         for key, value, *rest in records:
             producer.send(klamm_topic, value, key, *rest)
     run(f"produce {klamm_topic}-copy --json --keep-partitions", run(f"consume {klamm_topic} -o :end --json"))
     servers = klamm_cluster.bootstrap_servers
-    with Consumer(f"{klamm_topic}-copy", bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
+    settings: dict[str, Any] = {"auto_offset_reset": "earliest", "consumer_timeout_ms": 60_000}
+    with Consumer(f"{klamm_topic}-copy", bootstrap_servers=servers, **settings) as consumer:
         copies = sorted((next(consumer) for _ in records), key=lambda each: -each.partition)
     assert [(each.key, each.value, each.headers, each.partition, each.timestamp) for each in copies] == records
     future = json.dumps({"value": "late", "timestamp": 2**50, "partition": 1})
