@@ -224,7 +224,8 @@ class FolderClaim:
             message += (
                 f". If the directory does belong to this broker and this cluster, delete {self.folder}/"
                 f"{META_PROPERTIES}: the broker then keeps its logs, and writes the file again. If it has the last "
-                "copy of a partition, also start it once with --log-dir-lost, which deletes nothing"
+                "copy of a partition, mount all its other disks, and start it once with --log-dir-lost, which deletes "
+                "nothing"
             )
         return kind(message)
 
