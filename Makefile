@@ -55,6 +55,8 @@ $(VENV)/.run: pyproject.toml | $(BIN)/python
 	$(call install,$(VENV),$(RUN_PACKAGES))
 	@touch $@
 
+# Unlike pip, uv compiles no bytecode by default. The workers of the first test run would then each compile the same modules.
+$(VENV)/.dev: export UV_COMPILE_BYTECODE = 1
 $(VENV)/.dev: pyproject.toml | $(BIN)/python
 	@echo "Installing the dependencies for development"
 	$(call install,$(VENV),$(DEV_PACKAGES))
