@@ -35,6 +35,8 @@ class RegistryChecker(Checker[RegistryWorkload]):
     def after_round(self) -> None:
         super().after_round()
         self.workload.await_writes()
+        if not self.report.counts["compacted"]:  # once the writers have stopped, there may be nothing to remove
+            self.cluster.wait_until(self._count_compacted, timeout_s=WAIT_SECONDS_MAX, what="compaction")
 
     def before_stop(self) -> None:
         workload, random = self.workload, Random(self.workload.options.seed)
