@@ -93,8 +93,8 @@ MUTANTS: Final = (
     Mutant(
         "eligible_leaders_ignored",
         "The controller does not keep track of eligible leader replicas.",
-        "KIP-966: after the last member of the ISR is gone, no leader can be elected.",
-        (0,),
+        "KIP-966: after the last member of the ISR is gone, the partition waits as after a power failure.",
+        (6,),
         (rewrite(PartitionChange, "_set_elr", ("elr = self.partition.eligible_leader_replicas", "return")),),
         prefer=("kills",),
     ),

@@ -1,5 +1,6 @@
-"""Checks what the controllers commit: rules 7, 8, 11, 19, 20, 25 and 27, at each command that any of them applies.
+"""Checks what the controllers commit: rules 6, 7, 8, 11, 19, 20, 25 and 27, at each command that they apply.
 
+6   a replica that is fenced, stops or lags stays eligible to lead while nothing can be committed without it (KIP-966)
 7   the ISR is part of the assignment and holds the leader, but no broker that is fenced or shutting down
 8   a reassignment removes no replica before all new replicas are in sync (KIP-455)
 11  an AlterPartition request from an earlier leader, epoch or incarnation changes nothing
@@ -114,6 +115,8 @@ class MetadataOracle:
             for _, partition in new.partitions():
                 self._check_isr(partition, new)
         parsed = Command.FromString(command)
+        if parsed.WhichOneof("command") in ("fence_brokers", "controlled_shutdown", "alter_partition"):
+            self._check_eligible(old, new)
         if parsed.WhichOneof("command") == "alter_partition":
             self._check_alter_partition(parsed.alter_partition, old, new)
         elif parsed.WhichOneof("command") == "replica_failed":
@@ -168,6 +171,22 @@ class MetadataOracle:
                 problem = f"has broker {member} in the ISR, which is shutting down"
         if problem is not None:
             self._report(7, f"{self._name(image, partition)} {problem}, as of offset {image.end_offset}: {partition}")
+
+    def _check_eligible(self, old: MetadataImage, new: MetadataImage) -> None:
+        """A comparison of the logs would still find a leader, but as after a power failure: minutes later, or without
+        the replica that has the records. The bounds on progress cannot notice that, because they go by the ELR."""
+        for topic, after in new.partitions():
+            before = old.partition(after.topic_id, after.partition)
+            if before is None or before.unclean_leader_epoch != after.unclean_leader_epoch:
+                continue
+            minimum = new.topic_config(topic.name).effective_min_insync_replicas(after.replication_factor)
+            holders = {*before.isr, *before.eligible_leader_replicas} & {*after.replicas}
+            if len(after.isr) < minimum and (dropped := holders - {*after.isr, *after.eligible_leader_replicas}):
+                self._report(
+                    6,
+                    f"broker {min(dropped)} has every committed record of {self._name(new, after)}, whose ISR is too "
+                    f"small to commit more, and is not eligible to lead: {after}",
+                )
 
     def _check_registered(self, broker_id: BrokerId, old: MetadataImage, new: MetadataImage) -> None:
         if self._stopped_cleanly(broker_id):

@@ -175,6 +175,16 @@ def test_rule_11_a_stale_alter_partition_that_changes_something_is_seen(stale: d
     assert controllers.rules == [11]
 
 
+@pytest.mark.parametrize(("eligible", "rules"), [((2,), []), ((), [6])])
+def test_rule_6_a_replica_whose_leaving_stops_all_commits_stays_eligible(
+    eligible: tuple[int, ...], rules: list[int]
+) -> None:
+    controllers = Controllers()
+    controllers.becomes(controllers.state, command=alter())
+    controllers.becomes(partition(isr=(1,), elr=eligible, epoch=1), command=alter())
+    assert controllers.rules == rules
+
+
 def test_rule_7_who_joins_as_another_incarnation_is_seen() -> None:
     controllers = Controllers()
     controllers.becomes(partition(isr=(1, 2, 3), epoch=1), command=alter(member=9))
