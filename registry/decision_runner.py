@@ -57,7 +57,8 @@ class DecisionRunner:
                 except InvalidSchemaError as error:
                     answers[question] = error
                 except OSError as error:
-                    raise RegistryError(Code.STORE_ERROR, f"Schemas cannot be parsed now: {error}") from None
+                    code = Code.UNAVAILABLE if isinstance(error, TimeoutError) else Code.STORE_ERROR
+                    raise RegistryError(code, f"Schemas cannot be parsed now: {error}") from None
 
     async def _answer(self, question: Question, client: str) -> Any:
         if (cached := self._cache.get(question)) is not None:

@@ -57,7 +57,7 @@ class BlockingSandbox:
     """The functions of `Format`, for any number of threads. `extra` is the one to advise if a library is missing.
 
     `check`, `render` and `compare` raise `InvalidSchemaError`, also at a limit. Every method raises `OSError` if no
-    process can be started, or after `close`.
+    process can be started, or after `close`, and `TimeoutError` if the machine is too busy.
     """
 
     def __init__(self, *, extra: str = "registry") -> None:

@@ -75,6 +75,17 @@ def end_descendants(pid: int) -> None:
                 child.kill()
 
 
+def processor_s(pid: int) -> float | None:
+    """The processor time of a process and its descendants, or None if one of them has just ended."""
+    import psutil
+
+    try:
+        process = psutil.Process(pid)
+        return sum(sum(each.cpu_times()[:4]) for each in (process, *process.children(recursive=True)))
+    except psutil.Error:
+        return None
+
+
 def _limit_memory() -> bool:
     """Children inherit the limits. macOS refuses or ignores the one on memory."""
     import resource

@@ -4,20 +4,29 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import queue
+import re
 import subprocess
 import sys
 import threading
 from typing import IO, Any, Final
 
 from .schema import Schema
-from .worker_limits import can_fork, end_descendants
+from .worker_limits import can_fork, end_descendants, processor_s
 
-START_S_MAX: Final = 30.0
-"""The time limit for starting, and for importing a format. A busy machine needs seconds."""
 SCHEMA_S_MAX: Final = 15.0
 RECORD_S_MAX: Final = 2.0
+"""These two are processor time, so that a busy machine does not make an input invalid."""
+WAIT_S_MAX: Final = 40.0
+"""The clock time for any step. It says nothing about the input."""
+_LOOK_S: Final = 0.25
+_INHERITED: Final = re.compile(
+    r"PYTHON(PATH|HOME|USERBASE|NOUSERSITE|DONTWRITEBYTECODE|PYCACHEPREFIX|UTF8)|LANG|LC_(ALL|CTYPE)"
+    r"|PATH|HOME|APPDATA|SYSTEMROOT|TMPDIR|TEMP|TMP|(DY)?LD_LIBRARY_PATH"
+)
+"""The variables that Python needs to find its packages and a temporary folder. Others may hold passwords."""
 
 
 class WorkerEndedError(Exception):
@@ -51,9 +60,10 @@ class WorkerProcess:
                 raise OSError("the sandbox for schemas is closed")
             if self._process is None:
                 command = (sys.executable, "-P", "-m", f"{__package__}.worker", str(os.getpid()), self._extra)
+                variables = {name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)}
                 # In a session of its own, it does not get the terminal's Ctrl-C.
                 self._process = subprocess.Popen(
-                    command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=can_fork()
+                    command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=variables, start_new_session=can_fork()
                 )
                 # Pipes have no time-out on Windows, and queues have.
                 self._lines = queue.SimpleQueue()
@@ -73,19 +83,33 @@ class WorkerProcess:
             stdin.flush()
 
     def receive(self) -> tuple[Any, str]:
-        """Returns the next result and problem. :raises WorkerEndedError, OSError: at a limit; it did not start"""
+        """Returns the next result and problem.
+
+        :raises WorkerEndedError: the input has reached a limit
+        :raises OSError: the worker did not start; or, as `TimeoutError`, the machine is too busy
+        """
         while True:
-            seconds_max = {"start": START_S_MAX, "schema": SCHEMA_S_MAX, "record": RECORD_S_MAX}[self._step]
-            try:
-                line = self._lines.get(timeout=seconds_max)
-            except queue.Empty:
-                raise self._ended(f"takes longer than {seconds_max:g} s") from None
+            line = self._next_line()
             if not line.endswith(b"\n"):
                 raise self._ended("is too large or nested too deeply")
             response = json.loads(line)
             if not isinstance(response, str):
                 return response[0], response[1]
             self._step = response
+
+    def _next_line(self) -> bytes:
+        """Processor time counts from the first look at it, so that a quick step needs none."""
+        seconds_max = {"start": math.inf, "schema": SCHEMA_S_MAX, "record": RECORD_S_MAX}[self._step]
+        process, first_s = self._process, math.inf
+        for _ in range(math.ceil(WAIT_S_MAX / _LOOK_S)):
+            with contextlib.suppress(queue.Empty):
+                return self._lines.get(timeout=_LOOK_S)
+            if process is not None and (used_s := processor_s(process.pid)) is not None:
+                first_s = min(first_s, used_s)
+                if used_s - first_s >= seconds_max:
+                    raise self._ended(f"needs more than {seconds_max:g} s of processor time")
+        self.end()
+        raise TimeoutError(f"the process that reads schemas has not responded in {WAIT_S_MAX:g} s; try again")
 
     def end(self) -> None:
         """Ends the process with all that it has started, and waits for that."""

@@ -61,7 +61,7 @@ async def try_version(request: Request) -> Response:
         typed = {name: str(form.get(name, "")) for name in ("subject", "type", "schema", "references")}
         try:
             trial, error = await _try(request, _Draft.of(form)), ""
-        except (RegistryError, ValueError) as refused:
+        except (RegistryError, ValueError, OSError) as refused:
             trial, error = None, str(refused)
     return render(request, "schema_trial.html", typed=typed, trial=trial, error=error, types=list(SchemaType))
 

@@ -27,12 +27,16 @@ import os, re, subprocess, sys, tempfile, time, types
 def obey(order):
     if order == "spin":  # in C, where no other thread runs
         child = subprocess.Popen(["sleep", "600"])
-        with open(os.environ["SPINNING"], "w") as note:
+        with open(os.path.join(os.path.dirname(__file__), "spinning"), "w") as note:
             print(os.getppid(), os.getpid(), child.pid, tempfile.mkdtemp(), file=note)
         re.match("(a*)*b", "a" * 100)
     elif order == "eat":
         eaten = b"x" * (1100 << 20)
         time.sleep(600)  # on macOS, until the guard sees it
+    elif order == "nap":  # like a worker that gets no processor
+        time.sleep(1)
+    elif order == "environment":
+        return repr(os.environ)
     elif order == "crash":
         os.abort()
     elif order == "import":
@@ -59,7 +63,6 @@ def spinning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Gives workers the faulty format. One that spins names its processes and its folder in this file."""
     (tmp_path / "sitecustomize.py").write_text(FAULTY_FORMAT)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
-    monkeypatch.setenv("SPINNING", str(tmp_path / "spinning"))
     (tmp_path / "spinning").touch()
     return tmp_path / "spinning"
 
@@ -118,8 +121,24 @@ def test_after_some_slow_records_the_rest_is_not_tried(
 ) -> None:
     monkeypatch.setattr(worker_process, "RECORD_S_MAX", 0.05)
     *tried, last = sandbox.decode([(faulty("fine"), b"spin")] * (ENDS_MAX + 1))
-    assert all(each.problem.endswith("takes longer than 0.05 s") for each in tried)
+    assert all(each.problem.endswith("needs more than 0.05 s of processor time") for each in tried)
     assert last.problem == "too many records before it cannot be decoded"
+
+
+def test_a_busy_machine_makes_no_schema_invalid(sandbox: BlockingSandbox, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker_process, "SCHEMA_S_MAX", 0.2)
+    assert sandbox.render(faulty("nap"), "") == "nap"
+    monkeypatch.setattr(worker_process, "WAIT_S_MAX", 0.25)
+    with pytest.raises(TimeoutError):
+        sandbox.render(faulty("nap"), "")
+
+
+def test_a_worker_does_not_get_the_passwords_in_the_environment(
+    sandbox: BlockingSandbox, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SCHEMA_REGISTRY_KAFKASTORE_SASL_PLAIN_PASSWORD", "a-marker")
+    variables = sandbox.render(faulty("environment"), "")
+    assert ("PYTHONPATH" in variables, "a-marker" in variables) == (True, False)
 
 
 def test_others_are_served_beside_a_slow_request_and_close_ends_it(sandbox: BlockingSandbox, spinning: Path) -> None:

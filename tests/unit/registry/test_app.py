@@ -443,6 +443,14 @@ def test_no_route_shows_or_changes_a_subject_without_the_right(api: RegistryApi)
         assert limited.refusal("GET /subjects/mine/versions/1") == 40301
 
 
+def test_a_parser_that_gets_no_time_gives_503(api: RegistryApi, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def check(_: object) -> None:
+        raise TimeoutError
+
+    monkeypatch.setattr(api.parser, "check", check)
+    assert api.refusal("POST /subjects/a/versions", schema=V1) == 503
+
+
 def test_without_a_cluster_known_ids_are_served_and_the_rest_times_out(api: RegistryApi) -> None:
     api.register("a", V1)
     api("GET /subjects")
