@@ -43,6 +43,8 @@ LOGINS_MAX: Final = 500
 """Calls of `Login` that may be under way at the same time."""
 LOGINS_PER_HOST_MAX: Final = 100
 """How many of them may come from one address, so that nobody can keep all others out."""
+LOGINS_PER_HOST_MIN: Final = 10
+"""An address may have this many even beyond `LOGINS_MAX`, so that guesses from a few addresses lock nobody out."""
 EXCHANGES_MAX: Final = 4_000
 """Logins that wait for the client's next message, each with up to 8 KiB. Beyond that, the oldest are forgotten."""
 LOGIN_SECONDS_MAX: Final = 10.0
@@ -127,7 +129,8 @@ class GrpcLogins:
         if settings is None:
             await abort(context, ErrorCode.ILLEGAL_SASL_STATE, "this listener has no logins")
         host = client_host(context)
-        if self._under_way[host] >= LOGINS_PER_HOST_MAX or self._under_way.total() >= LOGINS_MAX:
+        logins_max = LOGINS_PER_HOST_MAX if self._under_way.total() < LOGINS_MAX else LOGINS_PER_HOST_MIN
+        if self._under_way[host] >= logins_max:
             await end_call(context, grpc.StatusCode.UNAVAILABLE, "too many logins are under way; try again")
         message = LoginMessage.read(context.invocation_metadata() or ())
         begun = await self._exchange_of(message, settings, context)

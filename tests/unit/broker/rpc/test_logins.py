@@ -372,6 +372,9 @@ def test_one_address_cannot_keep_others_from_logging_in() -> None:
         *many, other = await asyncio.gather(*map(guess, ["10.0.0.1"] * logins.LOGINS_MAX + ["10.0.0.2"]))
         assert Counter(many)["UNAUTHENTICATED"] == logins.LOGINS_PER_HOST_MAX
         assert other == "UNAUTHENTICATED", "its message was looked at"
+        *many, other = await asyncio.gather(*map(guess, [f"10.0.1.{each}" for each in range(6)] * 100 + ["10.0.0.2"]))
+        assert Counter(many)["UNAUTHENTICATED"] == logins.LOGINS_MAX
+        assert other == "UNAUTHENTICATED", "even when several addresses have taken all places"
         assert not login._under_way
 
     run_virtual(main)
