@@ -170,6 +170,8 @@ def _welcome(request: Request, visit: Visit, page: str) -> Response:
 async def _log_in(request: Request, visitors: Visitors) -> Response:
     error, status = "", 200
     if request.method == "POST" and visitors.with_login:
+        if _is_cross_origin(request):  # the other site would log the browser in as a user of its choice
+            raise HTTPException(403, "This login form is from another site. Open the console, and log in there.")
         async with request.form(max_files=0, max_fields=5) as form:
             user, password = str(form.get("user", "")), str(form.get("password", ""))
         try:
@@ -180,6 +182,14 @@ async def _log_in(request: Request, visitors: Visitors) -> Response:
         except (KafkaError, ValueError) as refused:
             error = str(refused)
     return render(request, "login.html", status, with_login=visitors.with_login, error=error)
+
+
+def _is_cross_origin(request: Request) -> bool:
+    """Prefers the browser's own verdict, because a proxy may change `Host`. Browsers give none over plain HTTP."""
+    if site := request.headers.get("sec-fetch-site"):
+        return site not in ("same-origin", "none")
+    origin = request.headers.get("origin")
+    return origin is not None and origin.partition("://")[2] != request.headers.get("host")
 
 
 async def _http_error(request: Request, error: Exception) -> Response:

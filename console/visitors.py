@@ -45,7 +45,7 @@ REQUEST_MS_MAX: Final = 8_000
 
 
 class TooManyLoginsError(Exception):
-    """Too many logins of this user or from this address have failed a short time ago."""
+    """Too many logins from this address have failed a short time ago."""
 
 
 class VisitEndedError(Exception):
@@ -195,9 +195,10 @@ class Visitors:
         :raises KafkaError: user or password are wrong, or the cluster does not answer
         :raises TooManyLoginsError: the password was not tried
         """
-        attempt = Attempt(time.monotonic(), user[:_USER_LENGTH_MAX], address)
+        attempt = Attempt(time.monotonic(), user[:_USER_LENGTH_MAX], address, hash(password))
         if not self._rate_limit.admit(attempt):
             raise TooManyLoginsError("Too many logins have failed. Try again in a minute.")
+        await asyncio.sleep(self._rate_limit.delay_s(attempt))
         settings = {**self._settings, "sasl_plain_username": user, "sasl_plain_password": password}
         contents = self._contents.for_user(user, password)
         workspace = Workspace(settings, None, contents)  # a user of the cluster may not kill its nodes
@@ -205,6 +206,7 @@ class Visitors:
             await workspace.admin().check_connection()
         except BaseException as error:
             if isinstance(error, KafkaError):
+                self._rate_limit.failed(attempt)
                 logger.warning("console_login_failed user=%r address=%r", attempt.user, address)
             await workspace.close()
             raise

@@ -6,6 +6,8 @@ from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Any, Final, Protocol
 
+CALLER: Final = "klamm.caller"
+"""The key of the `Caller` in the ASGI scope of a request. It is None if everybody may do everything."""
 CLIENT: Final = "klamm.client"
 """The ASGI scope key that identifies the client: its user, or else its address. Limits apply per client."""
 

@@ -15,6 +15,8 @@ from starlette.requests import ClientDisconnect
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from ..cluster.process.bounded_log import BoundedLog
+from ..cluster.security import audit_trail
 from . import schema_routes as schemas
 from . import setting_routes as settings
 from . import subject_routes as subjects
@@ -79,7 +81,7 @@ def create_app(store: Store, sandbox: Parser, access: Access = ALLOW_ALL) -> ASG
     """The caller starts and closes the store and the sandbox. For metrics, a request's ASGI scope gets the key
     `route`, with its key in `ROUTES`.
     """
-    services = Services(store, DecisionRunner(sandbox), access)
+    services = Services(store, DecisionRunner(sandbox), access, BoundedLog(audit_trail.logger))
 
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":

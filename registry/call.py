@@ -9,16 +9,19 @@ from urllib.parse import parse_qsl
 from starlette.requests import Request
 from starlette.types import Receive, Scope
 
+from ..cluster.process.bounded_log import BoundedLog
+from ..proto.access_control import ANONYMOUS
 from . import bodies
-from .access import CLIENT, Access, Action
-from .decision import Answers, Render
+from .access import CALLER, CLIENT, Access, Action
+from .audit import Author
+from .decision import Answers, Decision, Render
 from .decision_runner import DecisionRunner
 from .errors import Code, RegistryError
 from .lookups import LATEST, referenced_subjects, resolve
 from .registration import NUMBER_MAX
 from .state import State
 from .store import Store
-from .subjects import ANY_CONTEXT, DEFAULT_CONTEXT, join, qualify, split
+from .subjects import ANY_CONTEXT, DEFAULT_CONTEXT, NAME_LENGTH_MAX, join, qualify, split
 from .version import Content, Json, Version
 
 Entry = TypeVar("Entry")
@@ -38,13 +41,14 @@ class Services(NamedTuple):
     store: Store
     runner: DecisionRunner
     access: Access
+    denials: BoundedLog
 
 
 class Call:
     """`context` is the one in the path, as in `/contexts/.staging/subjects`. Each method can raise `RegistryError`."""
 
     def __init__(self, services: Services, scope: Scope, receive: Receive, context: str | None) -> None:
-        self.store, self._runner, self._access = services
+        self.store, self._runner, self._access, self._denials = services
         self._scope = scope
         self._receive = receive
         self._context = context
@@ -89,14 +93,43 @@ class Call:
         """Refuses the request unless the caller has the right on all these subjects, contexts, or "" (the registry)."""
         asked = [scope if split(scope)[1] else None for scope in scopes]
         allowed = await self._access.allowed(self._scope, action, asked) if asked else ()
-        for each in asked:
+        for scope, each in zip(scopes, asked, strict=True):
             if each not in allowed:
                 what = "the registry's settings" if each is None else f"the subject '{each}'"
-                raise RegistryError(Code.FORBIDDEN, f"You may not {action} {what}.")
+                raise self.denied(action, scope, f"You may not {action} {what}.")
+
+    def denied(self, action: Action, name: str, message: str, kind: str = "subject") -> RegistryError:
+        """Logs that the caller lacks a right on the subject or schema with this name, and returns the error."""
+        principal, host, _ = self._author()
+        self._denials.info(
+            "registry_denied principal=%r host=%s action=%s %s=%r",
+            principal,
+            host,
+            action,
+            kind,
+            name[:NAME_LENGTH_MAX],
+        )
+        return RegistryError(Code.FORBIDDEN, message)
+
+    async def write(self, decide: Callable[[State], Decision]) -> Any:
+        """`Store.write` for this caller. An operator has no share of the size limit, so that any import fits."""
+        is_operator = await self.may(Action.CONFIGURE, None)
+        return await self.store.write(decide, self._author("" if is_operator else self._scope.get(CLIENT, "")))
+
+    def _author(self, owner: str = "") -> Author:
+        caller, client = self._scope.get(CALLER), self._scope.get("client")
+        return Author(ANONYMOUS if caller is None else caller.principal, client[0] if client else "", owner)
 
     async def require_references(self, context: str, content: Content) -> None:
         """Refuses the request unless the caller may read all that the references lead to."""
         await self.require(Action.READ, *referenced_subjects(self.store.state, context, content))
+
+    async def may_read_references(self, subject: str) -> bool:
+        """Whether the caller may read all that the live versions of a subject refer to."""
+        state = self.store.state
+        contents = (each.content for each in state.versions(subject))
+        targets = set(referenced_subjects(state, split(subject)[0], *contents))
+        return not targets or targets <= set(await self._access.allowed(self._scope, Action.READ, targets))
 
     async def may(self, action: Action, subject: str | None) -> bool:
         """Whether the caller has the right on the subject, or for None on the registry."""

@@ -11,7 +11,6 @@ import logging
 import socket
 from collections import Counter
 from contextlib import suppress
-from ipaddress import ip_address
 from typing import Any, Final
 
 import uvicorn
@@ -24,7 +23,7 @@ from ..cluster.process.held_port import hold_port, release_port
 from ..cluster.settings.node_config import Address
 from ..transport.cancellation import end_tasks
 from ..transport.tls.ssl_contexts import ServerContexts
-from .middleware import CERTIFICATE, IS_LOOPBACK
+from .middleware import CERTIFICATE
 from .settings import Listener, RegistrySettings
 
 logger = logging.getLogger(__name__)
@@ -62,10 +61,9 @@ class Connection:
 
 
 class _Protocol(H11Protocol):
-    def __init__(self, config: uvicorn.Config, state: ServerState, connection: Connection, is_loopback: bool) -> None:
+    def __init__(self, config: uvicorn.Config, state: ServerState, connection: Connection) -> None:
         super().__init__(config, state, {})
         self._connection = connection
-        self._is_loopback = is_loopback
         self._next_app: Any = self.app
         self.app = self._serve
 
@@ -76,7 +74,6 @@ class _Protocol(H11Protocol):
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         tls = self.transport.get_extra_info("ssl_object")
         scope[CERTIFICATE] = None if tls is None else tls.getpeercert(binary_form=True)
-        scope[IS_LOOPBACK] = self._is_loopback
         self._connection.is_busy = True
         self._connection.allow(REQUEST_S_MAX)
         try:
@@ -147,7 +144,7 @@ class Listeners:
         await end_tasks(*self._state.tasks, *self._serving)
 
     async def _accept(self, held: socket.socket, listener: Listener, config: uvicorn.Config) -> None:
-        loop, is_loopback = asyncio.get_running_loop(), ip_address(held.getsockname()[0]).is_loopback
+        loop = asyncio.get_running_loop()
         while True:
             try:
                 accepted, address = await loop.sock_accept(held)
@@ -156,7 +153,7 @@ class Listeners:
                 await asyncio.sleep(_ACCEPT_PAUSE_S)
                 continue
             connection = Connection(address[0])
-            protocol = _Protocol(config, self._state, connection, is_loopback)
+            protocol = _Protocol(config, self._state, connection)
             task = asyncio.create_task(self._run(connection, protocol, accepted, listener))
             self._serving.add(task)
             task.add_done_callback(self._serving.discard)

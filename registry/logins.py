@@ -2,8 +2,7 @@
 their answers.
 
 Only different guesses count as failed logins. So an application that repeats an old password does not lock out others
-at its address. A client that is rate limited gets no answer from the cache either, because that would reveal whether
-its guess was right.
+at its address. The rate limit comes before the cache, which would otherwise tell a guesser which guess is right.
 """
 
 from __future__ import annotations
@@ -69,7 +68,7 @@ class Logins:
         shown = (host, credentials.user, credentials.password, credentials.bearer, credentials.certificate)
         digest = hmac.digest(self._key, repr(shown).encode(), "sha256")
         # Tokens and certificates have no user before they are checked, so only the limit of the address applies.
-        attempt = Attempt(self._now_s(), credentials.user[:_USER_LENGTH_MAX] or digest.hex(), host)
+        attempt = Attempt(self._now_s(), credentials.user[:_USER_LENGTH_MAX] or digest.hex(), host, hash(digest))
         if self._rate_limit.must_wait(attempt):
             raise _too_many()
         cached = self._outcomes.get(digest)
@@ -92,21 +91,27 @@ class Logins:
             is_new = digest not in self._counted
             if is_new and not self._rate_limit.admit(attempt):
                 raise _too_many()
+            delay_s = self._rate_limit.delay_s(attempt)
+            outcome: Caller | str
             try:
-                caller = Caller(await self._brokers.principal_of(credentials), attempt.address)
+                outcome = Caller(await self._brokers.principal_of(credentials), attempt.address)
             except LoginRefusedError as error:
-                self._note_failure(digest, credentials, attempt, str(error), is_new=is_new)
-                return str(error)
+                outcome = str(error)
             except KafkaError as error:
                 self._rate_limit.withdraw(attempt)
                 self._log.warning("registry_login_not_checked error=%s", error)
                 raise RegistryError(Code.UNAVAILABLE, "The cluster cannot check the login now; try again") from None
-        self._rate_limit.succeeded(attempt)
-        self._counted.pop(digest, None)
-        self._outcomes[digest] = caller, attempt.time_s + self._cache_s
-        return caller
+        await asyncio.sleep(delay_s)  # without a place, so that other users do not wait
+        if isinstance(outcome, str):
+            self._note_failure(digest, credentials, attempt, outcome, is_new=is_new)
+        else:
+            self._rate_limit.succeeded(attempt)
+            self._counted.pop(digest, None)
+            self._outcomes[digest] = outcome, attempt.time_s + self._cache_s
+        return outcome
 
     def _note_failure(self, digest: bytes, credentials: Credentials, attempt: Attempt, why: str, is_new: bool) -> None:
+        self._rate_limit.failed(attempt)
         self.failures += 1
         self._outcomes[digest] = why, attempt.time_s + min(self._cache_s, REFUSAL_S_MAX)
         if is_new:

@@ -98,9 +98,10 @@ def resolve(state: State, context: str, content: Content) -> Schema:
     return Schema(SchemaType(content.type), content.text, tuple(imports))
 
 
-def referenced_subjects(state: State, context: str, content: Content) -> list[str]:
+def referenced_subjects(state: State, context: str, *contents: Content) -> list[str]:
     """The subjects that the references name, and then those that they lead to. They need not exist."""
-    places = list(dict.fromkeys((qualify(each.subject, context), each.version) for each in content.references))
+    references = (each for content in contents for each in content.references)
+    places = list(dict.fromkeys((qualify(each.subject, context), each.version) for each in references))
     seen = set(places)
     for subject, number in places:  # which grows
         target = next(reversed(state.versions(subject)), None) if number == LATEST else state.version(subject, number)

@@ -2,7 +2,7 @@
 
 A page in a browser can send requests to any address, also to loopback, and with a login that the browser remembers.
 It cannot read the responses, unless it has pointed its own name at the registry (DNS rebinding). So changes that come
-from a page are refused, and so are foreign names at a registry on loopback that asks for no login.
+from a page are refused, and so are foreign names in requests without a login.
 """
 
 from __future__ import annotations
@@ -17,17 +17,14 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ..cluster.process.monitoring.http_listener import is_foreign_host
 from ..schemas.registry_client import READY_PATH
-from .access import CLIENT
+from .access import CALLER, CLIENT
 from .app import error_response
 from .errors import Code, RegistryError
 from .logins import Logins
 from .metrics import RequestMetrics
 
-CALLER: Final = "klamm.caller"
-"""The key of the `Caller` in the scope of a request. It is None if everybody may do everything."""
 CERTIFICATE: Final = "klamm.certificate"
-IS_LOOPBACK: Final = "klamm.is_loopback"
-"""The listener sets these two: the client's verified certificate, and whether only this machine can connect."""
+"""The listener sets this key to the client's verified certificate."""
 _PORT: Final = re.compile(r":[0-9]*$")
 _HEADERS: Final = [(b"x-content-type-options", b"nosniff"), (b"cache-control", b"no-store")]
 _EXTRA_HEADERS: Final = {
@@ -85,8 +82,9 @@ class RequestMiddleware:
                 raise RegistryError(Code.FORBIDDEN, "Web pages may not change the registry; send no Origin header")
             host = scope["client"][0] if scope.get("client") else ""
             scope[CALLER] = None if logins is None else await logins.caller(authorization, certificate, host)
-            scope[CLIENT] = scope[CALLER].principal if logins is not None and (authorization or certificate) else host
-            if scope.get(IS_LOOPBACK) and (logins is None or not (authorization or certificate)):
+            has_login = logins is not None and bool(authorization or certificate)
+            scope[CLIENT] = scope[CALLER].principal if has_login else host
+            if not has_login:
                 self._check_host(headers.get(b"host", b"").decode("latin-1"))
         except RegistryError as error:
             response = error_response(error)
@@ -96,4 +94,4 @@ class RequestMiddleware:
 
     def _check_host(self, host: str) -> None:
         if is_foreign_host(_PORT.sub("", host), *self._names):
-            raise RegistryError(Code.MISDIRECTED, "Ask for localhost, or add this name to the setting host.name")
+            raise RegistryError(Code.MISDIRECTED, "Add this host name to the registry's setting host.name")

@@ -1,10 +1,11 @@
 """The records of `_schemas`: Confluent's, as Karapace and Redpanda write them too, and what Klamm adds. Pure.
 
-Every change is ONE record, so a crash cannot leave half of it. Its key has three more fields:
+Every change is ONE record, so a crash cannot leave half of it. Its key has more fields:
 
     seq    the offset that the writer expected. At any other offset the record is void: its writer had missed a change.
     node   a random number for each attempt. No two records have the same key, so compaction never replaces one.
     topic  the id of the topic, which tells a lost race from a copy of the topic at other offsets.
+    owner  the user whose share of the size limit the item uses, if any.
 
 A value can list what the change `removes`. A tombstone is never a change itself: it only lets compaction drop a record
 that no longer counts, and has the very bytes of its key.
@@ -73,13 +74,14 @@ class Key(NamedTuple):
     seq: int | None = None
     node: int | None = None
     topic: str | None = None
+    owner: str = ""
 
 
 class UnreadableRecordError(ValueError):
     """A record is not in the format that the module docstring describes."""
 
 
-def encode(change: Change, seq: int, node: int, topic: str) -> tuple[bytes, bytes]:
+def encode(change: Change, seq: int, node: int, topic: str, owner: str = "") -> tuple[bytes, bytes]:
     """Returns the key and the value. :raises RegistryError: the record is too large"""
     item = change.item
     key: Json = {"keytype": item.type}
@@ -88,7 +90,7 @@ def encode(change: Change, seq: int, node: int, topic: str) -> tuple[bytes, byte
     elif item.name:
         key["subject"] = item.name
     key |= {"version": item.version, "magic": 1} if item.type is KeyType.SCHEMA else {"magic": 0}
-    key |= {"seq": seq, "node": node, "topic": topic}
+    key |= {"seq": seq, "node": node, "topic": topic} | ({"owner": owner} if owner else {})
     value = _dump(change.value | {"removes": change.removes} if change.removes else change.value)
     if len(value) > RECORD_BYTES_MAX:
         raise RegistryError(
@@ -112,7 +114,8 @@ def decode_key(data: bytes | None) -> Key:
             item = Item(key_type, _typed(key["context"], str))
         else:
             item = Item(key_type, qualify(key.get("subject") or ""))
-        return _make(Key, (item, key.get("seq"), _typed(key.get("node") or 0, int), key.get("topic")))
+        owner = _typed(key["owner"], str) if "owner" in key else ""
+        return _make(Key, (item, key.get("seq"), _typed(key.get("node") or 0, int), key.get("topic"), owner))
     except _MALFORMED as error:
         raise UnreadableRecordError(f"its key cannot be read: {error!r}") from None
 

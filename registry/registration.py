@@ -18,6 +18,7 @@ from .version import Content, Json, Version, merge_metadata
 
 NUMBER_MAX: Final = 2**31 - 1
 """Clients keep ids and versions in 32 bits."""
+_HIDDEN: Final = "The differences are not shown, because you may not read all that the subject's versions refer to."
 
 
 class Submission(NamedTuple):
@@ -29,6 +30,7 @@ class Submission(NamedTuple):
     id: int | None = None
     version: int | None = None
     force: bool = False  # an import may take an id that another schema had before its hard delete
+    hides_differences: bool = False  # they could name the fields of a schema that the client may not read
 
 
 def look_up(state: State, answers: Answers, submission: Submission, *, deleted: bool) -> Version:
@@ -93,6 +95,8 @@ def _verdict(state: State, answers: Answers, submission: Submission, only: Versi
     if forms.is_invalid_if_new and config.get("validateNewSchemas", True):
         raise RegistryError(Code.INVALID_SCHEMA, f"Invalid schema: {forms.hazard}")
     verdict = judge(state, answers, submission.subject, _to_store(state, answers, submission), only)
+    if submission.hides_differences:
+        verdict = Verdict([_HIDDEN] if verdict.errors else [], [_HIDDEN] if verdict.warnings else [])
     if forms.hazard:
         (verdict.errors if config.get("strict") else verdict.warnings).append(forms.hazard)
     return verdict

@@ -13,6 +13,7 @@ from typing import Final
 
 from .log import LogRecord
 from .records import CLEANUP_HEADERS, Item, Key, KeyType, UnreadableRecordError, decode_key, decode_value
+from .sizes import item_size
 from .state import State
 
 logger = logging.getLogger(__name__)
@@ -28,6 +29,8 @@ class _Stored:
     item: Item
     key: bytes
     after: tuple[bytes, ...] = ()  # the keys that need their tombstones first, or else their items would come back
+    owner: str = ""
+    size: int = 0  # what it uses of its owner's share
 
 
 class Replay:
@@ -36,6 +39,7 @@ class Replay:
     def __init__(self, state: State, topic_id: str, counters: Counter[str]) -> None:
         self.state = state
         self.position = 0  # the next offset to read
+        self.bytes_by_owner: Counter[str] = Counter()
         self._topic_id = topic_id
         self._counters = counters
         self._current: dict[Item, _Stored] = {}
@@ -58,12 +62,16 @@ class Replay:
             elif key.seq is not None and key.seq != record.offset:
                 self._skip(key, record.key, record.offset)
             else:
-                self._change(key.item, record.key, record.value, record)
+                self._change(key.item, key.owner, record.key, record.value, record)
                 return key.node
         except UnreadableRecordError as error:
             self._counters["odd_records"] += 1
             logger.warning("registry_record_skipped offset=%d reason=%s", record.offset, error)
         return None
+
+    def owner_of(self, item: Item, writer: str) -> str:
+        """An item stays with the user who created it, so that nobody can pass stored bytes on to somebody else."""
+        return self._current[item].owner if item in self._current else writer
 
     def obsolete_keys(self) -> list[bytes]:
         """The keys that can get a tombstone now, in any order and by any instance."""
@@ -76,7 +84,7 @@ class Replay:
         from_klamm = any(key.topic is not None for key in self._misplaced.values())
         return from_klamm or len(self._misplaced) > len(self._current)  # Redpanda leaves its few void records
 
-    def _change(self, item: Item, key: bytes, data: bytes, record: LogRecord) -> None:
+    def _change(self, item: Item, owner: str, key: bytes, data: bytes, record: LogRecord) -> None:
         value, removes = decode_value(item, data, record.timestamp)
         stored = _Stored(item, key, tuple(old for each in removes for old in self._remove(each)) if removes else ())
         if item.type is _REMOVE:
@@ -87,6 +95,9 @@ class Replay:
         if self._obsolete:
             self._forget(key)  # other registries use a key again
         self._current[item] = stored
+        if owner:
+            stored.owner, stored.size = owner, item_size(item, value)
+            self.bytes_by_owner[owner] += stored.size
         if item.type is not _SCHEMA:
             self.state.put(item, value)
         elif self.state.put_version(value) > 1:
@@ -105,6 +116,10 @@ class Replay:
         return list(self._obsolete_of.get(item, ()))
 
     def _retire(self, stored: _Stored) -> None:
+        if stored.size:
+            self.bytes_by_owner[stored.owner] -= stored.size
+            if not self.bytes_by_owner[stored.owner]:
+                del self.bytes_by_owner[stored.owner]
         self._obsolete[stored.key] = stored
         self._obsolete_of.setdefault(stored.item, {})[stored.key] = None
 

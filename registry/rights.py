@@ -1,9 +1,10 @@
 """Which ACLs of the cluster apply to a subject (docs/operations/registry.md has the table), and a short-lived cache of
 the answers.
 
-`T-key` and `T-value` follow the topic T. All other subjects, such as Protobuf imports and record names, are shared:
-serializers use them for any topic. So every producer may create one, and every producer and consumer may read it. To
-change one takes the right on a topic with its name, which need not exist.
+`T-key`, `T-value` and `T-<record name>` follow the topic T. Record names have no hyphen, so T ends at the last one. All
+other subjects, such as record names and imported files, are shared: serializers use them for any topic. So every
+producer may create one, and every producer and consumer may read it. To change one takes the right on a topic with its
+name, which need not exist.
 """
 
 from __future__ import annotations
@@ -20,17 +21,17 @@ from ..cluster.process.bounded_log import BoundedLog
 from ..proto.access_control import CLUSTER_NAME, Operation, ResourceType
 from ..proto.errors import KafkaError
 from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH
-from .access import Action
+from .access import CALLER, Action
 from .brokers import Brokers, Caller, Right
 from .errors import Code, RegistryError
 from .logins import REFUSAL_S_MAX
-from .middleware import CALLER
 from .subjects import split
 
 logger = logging.getLogger(__name__)
 
 _DECISIONS_MAX: Final = 100_000
-_OF_TOPIC: Final = re.compile(rf"([a-zA-Z0-9._-]{{1,{MAX_TOPIC_NAME_LENGTH}}})-(?:key|value)")
+_OF_TOPIC: Final = re.compile(rf"([a-zA-Z0-9._-]{{1,{MAX_TOPIC_NAME_LENGTH}}})-.+")
+_FILE_ENDINGS: Final = (".proto", ".avsc", ".json")  # `common-types.proto` is an import, and not of the topic `common`
 _NOT_IN_TOPIC: Final = re.compile(r"[^a-zA-Z0-9._-]")
 _OPERATIONS: Final = {
     Action.READ: (Operation.READ, Operation.WRITE),  # producers look their schemas up
@@ -48,7 +49,7 @@ def rights_for(action: Action, subject: str | None) -> tuple[Right, ...]:
         return (Right(needed, ResourceType.CLUSTER, CLUSTER_NAME),)
     name = split(subject)[1]
     topic: str | None
-    if of_topic := _OF_TOPIC.fullmatch(name):
+    if not name.endswith(_FILE_ENDINGS) and (of_topic := _OF_TOPIC.fullmatch(name)):
         topic = of_topic[1]
     elif action in (Action.READ, Action.WRITE):
         topic = None
@@ -79,11 +80,7 @@ class ClusterAccess:
             return subjects
         needed = {each: rights_for(action, each) for each in subjects}
         held = await self._held(caller, needed.values())
-        allowed = {subject for subject, rights in needed.items() if not held.isdisjoint(rights)}
-        if action not in (Action.READ, Action.EVOLVE):  # these are also asked where nothing is refused
-            for subject in needed.keys() - allowed:
-                self._log.info("registry_denied user=%s host=%s action=%s subject=%r", *caller, action, subject)
-        return allowed
+        return {subject for subject, rights in needed.items() if not held.isdisjoint(rights)}
 
     async def _held(self, caller: Caller, choices: Collection[tuple[Right, ...]]) -> set[Right]:
         """Rights that the caller has. The brokers are asked only about choices of which none is known to be held."""

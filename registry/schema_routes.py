@@ -132,7 +132,7 @@ async def _shown(call: Call, found: list[Version], name: str) -> list[Version]:
         )
     if shown := await call.readable(found):
         return shown
-    raise RegistryError(Code.FORBIDDEN, f"You may not read any subject that has the schema {name}.")
+    raise call.denied(Action.READ, name, f"You may not read any subject that has the schema {name}.", kind="id")
 
 
 async def _places(call: Call, number: str) -> list[tuple[str, int]]:

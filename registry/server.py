@@ -72,7 +72,12 @@ class RegistryServer:
         self._brokers = Brokers(settings.client, settings.password_mechanism)
         self._logins = Logins(self._brokers, settings.cache_ms / 1000)
         log = ClusterLog(settings.client, settings.topic, settings.replication_factor or -1)
-        self._store = Store(log, default_level=settings.compatibility, bytes_max=settings.stored_bytes_max)
+        self._store = Store(
+            log,
+            default_level=settings.compatibility,
+            bytes_max=settings.stored_bytes_max,
+            user_bytes_max=settings.user_bytes_max,
+        )
         self._sandbox = Sandbox()
         self._listeners = Listeners(settings)
         self._requests = RequestMetrics()

@@ -22,13 +22,13 @@ async def set_config(call: Call, name: str = "") -> object:
     settings = bodies.settings(await call.body())
     if alias := settings.get("alias"):  # an alias redirects the requests of other users, with their rights
         await call.require(Action.CONFIGURE, qualify(alias, split(scope)[0]))
-    return await call.store.write(lambda state: configuration.set_config(state, scope, settings))
+    return await call.write(lambda state: configuration.set_config(state, scope, settings))
 
 
 async def delete_config(call: Call, name: str = "") -> object:
     """Responds with the old settings."""
     scope = await _scope(call, name, Action.CONFIGURE)
-    return await call.store.write(lambda state: configuration.delete_config(state, scope))
+    return await call.write(lambda state: configuration.delete_config(state, scope))
 
 
 async def get_mode(call: Call, name: str = "") -> Json:
@@ -43,13 +43,13 @@ async def set_mode(call: Call, name: str = "") -> object:
     mode, force = bodies.mode(await call.body()), call.flag("force")
     if mode == "IMPORT":
         await call.require(Action.CONFIGURE, "")
-    return await call.store.write(lambda state: configuration.set_mode(state, scope, mode, force=force))
+    return await call.write(lambda state: configuration.set_mode(state, scope, mode, force=force))
 
 
 async def delete_mode(call: Call, name: str = "") -> object:
     """Responds with the old mode."""
     scope = await _scope(call, name, Action.CONFIGURE)
-    return await call.store.write(lambda state: configuration.delete_mode(state, scope))
+    return await call.write(lambda state: configuration.delete_mode(state, scope))
 
 
 async def get_root(call: Call) -> Json:

@@ -128,7 +128,7 @@ class RegistrySettings:
         "How long a login or a right is remembered.",
     )
     host_names: tuple[str, ...] = setting(
-        "host.name", tuple[str, ...](), _parse_names, "Names by which a proxy asks for a registry on loopback."
+        "host.name", tuple[str, ...](), _parse_names, "Names by which clients without a login may ask."
     )
     proxies: tuple[str, ...] = setting(
         "trusted.proxies", tuple[str, ...](), _parse_networks, "Proxies whose X-Forwarded-For is trusted."
@@ -139,6 +139,12 @@ class RegistrySettings:
         STORED_BYTES_MAX,
         parse_int(minimum=1, maximum=2**63 - 1),
         "The most memory that versions, settings and contexts may take, by an estimate.",
+    )
+    user_bytes_max: int | None = setting(
+        "max.stored.bytes.per.user",
+        None,
+        parse_int(minimum=1, maximum=2**63 - 1),
+        "How much of that one user may store. By default, a quarter.",
     )
     client: Mapping[str, Any] = field(default_factory=dict, repr=False)  # the arguments of the SDK's clients
     tls: TlsConfig | None = None

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from .records import Item, KeyType
 from .version import Json, Version
 
 STORED_BYTES_MAX: Final = 512 << 20
@@ -21,6 +22,20 @@ _ELEMENT_BYTES: Final = 100
 def entry_size(name: str, value: Json | None = None) -> int:
     """The size of a context, a mode, or a scope's settings."""
     return _ENTRY_BYTES + _text_size(name) + (_json_size(value) if value else 0)
+
+
+def item_size(item: Item, value: Any) -> int:
+    """The size of an item with a value from `decode_value`."""
+    match item.type:
+        case KeyType.SCHEMA:
+            return version_size(value)
+        case KeyType.CONFIG:
+            return entry_size(item.name, value)
+        case KeyType.MODE:
+            return entry_size(item.name)
+        case KeyType.DELETED_IDS:
+            return DELETED_ID_BYTES * len(value)
+    return 0
 
 
 def version_size(version: Version) -> int:

@@ -6,9 +6,8 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import Any, Final
 
-from .errors import Code, RegistryError
-from .records import Item, KeyType, decode_value
-from .sizes import DELETED_ID_BYTES, entry_size, version_size
+from .records import Item, KeyType
+from .sizes import DELETED_ID_BYTES, entry_size, item_size, version_size
 from .subjects import DEFAULT_CONTEXT, join, split
 from .version import Json, Version
 
@@ -39,6 +38,11 @@ class State:
     def contexts(self) -> list[str]:
         """Every context that has, or had, a schema."""
         return sorted({DEFAULT_CONTEXT, *self.highest_ids})
+
+    def has_context(self, context: str) -> bool:
+        """Whether a context has had a schema, or has settings or a mode of its own."""
+        scope = join(context, "")
+        return not scope or context in self.highest_ids or scope in self.configs or scope in self.modes
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
         """The versions of a subject, oldest first; with `deleted`, also the soft-deleted ones."""
@@ -87,15 +91,10 @@ class State:
 
     def growth(self, item: Item, value: Any) -> int:
         """How many bytes a new value would add to `stored_bytes`. The records of a delete count as 0."""
-        match item.type:
-            case KeyType.SCHEMA:
-                context = 0 if value.context in self.highest_ids else entry_size(value.context)
-                return context + version_size(value) - self._size(item)
-            case KeyType.CONFIG:
-                return entry_size(item.name, value) - self._size(item)
-            case KeyType.MODE:
-                return entry_size(item.name) - self._size(item)
-        return 0
+        if item.type is KeyType.DELETED_IDS:
+            return 0
+        is_new_context = item.type is KeyType.SCHEMA and value.context not in self.highest_ids
+        return (entry_size(value.context) if is_new_context else 0) + item_size(item, value) - self._size(item)
 
     def _size(self, item: Item) -> int:
         if item.type is KeyType.CONFIG and item.name in self.configs:
@@ -180,16 +179,3 @@ class State:
 
 def _scopes(scope: str) -> tuple[str, ...]:
     return "", join(split(scope)[0], ""), scope
-
-
-def check_capacity(state: State, item: Item, value: bytes, bytes_max: int) -> None:
-    """Checks that a new record fits in `max.stored.bytes`. :raises RegistryError: it would exceed the limit"""
-    if not item.name:
-        return  # there is only one global mode and one set of global settings, and an operator may need them now
-    growth = state.growth(item, decode_value(item, value, 0)[0])
-    if growth > 0 and state.stored_bytes + growth > bytes_max:
-        raise RegistryError(
-            Code.NOT_PERMITTED,
-            f"The registry is full: it holds {state.stored_bytes} bytes, this needs {growth} more, and its setting "
-            f"max.stored.bytes is {bytes_max}. Delete unused subjects or versions permanently, or raise the setting.",
-        )

@@ -16,13 +16,14 @@ from random import Random, SystemRandom
 from typing import Any, Final
 
 from ..transport.cancellation import end_tasks
+from .audit import Author, log_registry_change
 from .decision import Decision
 from .errors import Code, RegistryError
 from .follower import Follower
 from .log import Log, LogError, UnusableTopicError
-from .records import encode
+from .records import Item, decode_value, encode
 from .sizes import STORED_BYTES_MAX
-from .state import DEFAULT_LEVEL, State, check_capacity
+from .state import DEFAULT_LEVEL, State
 
 logger = logging.getLogger(__name__)
 
@@ -36,6 +37,7 @@ _RECENT_WAIT_S: Final = 0.5
 _UPKEEP_S: Final = 1.0
 _BACKOFF_S_MAX: Final = 0.1
 _TOMBSTONES_MAX: Final = 1000
+_NOBODY: Final = Author()
 COUNTERS: Final = ("writes", "write_conflicts", "odd_records", "void_records", "reloads", "warnings")
 
 
@@ -49,6 +51,7 @@ class Store:
         timeout_s: float = 10.0,
         default_level: str = DEFAULT_LEVEL,
         bytes_max: int = STORED_BYTES_MAX,
+        user_bytes_max: int | None = None,
         random: Random | None = None,
     ) -> None:
         self._log = log
@@ -66,6 +69,7 @@ class Store:
         self.cluster_id = ""
         self.bytes_max = bytes_max
         """Writes that would raise `stored_bytes` above this are refused. Loading is not limited."""
+        self._user_bytes_max = user_bytes_max or bytes_max // 4
         self.counters = Counter(dict.fromkeys(COUNTERS, 0))
         """Totals since the start, by the names in `COUNTERS`."""
         self.is_reachable = False
@@ -138,14 +142,14 @@ class Store:
                 self.is_reachable = False
         return self.state
 
-    async def write(self, decide: Callable[[State], Decision]) -> Any:
-        """Carries out what `decide` returns for the newest state, and returns its response.
+    async def write(self, decide: Callable[[State], Decision], author: Author = _NOBODY) -> Any:
+        """Carries out what `decide` returns for the newest state, logs the change, and returns the response.
 
         :raises RegistryError: from `decide`; or a time-out, after which the change may or may not be made
         """
         try:
             async with self._deadline("The change may or may not have been stored"), self._write_lock:
-                while (decision := await self._commit(decide)).is_preparation:
+                while (decision := await self._commit_and_log(decide, author)).is_preparation:
                     pass
         except UnusableTopicError as error:
             raise RegistryError(Code.STORE_ERROR, str(error)) from None
@@ -153,9 +157,21 @@ class Store:
             await asyncio.sleep(LEASE_S + _LEASE_MARGIN_S)
         return decision.response
 
-    async def _commit(self, decide: Callable[[State], Decision]) -> Decision:
-        follower = self._following()
+    async def _commit_and_log(self, decide: Callable[[State], Decision], author: Author) -> Decision:
         unknown: dict[int, Decision] = {}  # attempts without a response, which may still count
+        decision = None
+        try:
+            decision = await self._commit(decide, author, unknown)
+        finally:
+            last = decision or next(reversed(unknown.values()), None)
+            if last is not None and last.change is not None:
+                log_registry_change(author, last.change, is_certain=decision is not None)
+        return decision
+
+    async def _commit(
+        self, decide: Callable[[State], Decision], author: Author, unknown: dict[int, Decision]
+    ) -> Decision:
+        follower = self._following()
         reloads = self.counters["reloads"]
         follower.awaited.clear()
         attempt = 0
@@ -170,19 +186,37 @@ class Store:
             if decision.change is None:
                 return decision
             seq, node = follower.replay.position, self._random.randrange(1, 2**53)
-            key, value = encode(decision.change, seq, node, self._topic_id)
-            check_capacity(follower.replay.state, decision.change.item, value, self.bytes_max)
-            follower.awaited[node] = False
+            owner = follower.replay.owner_of(decision.change.item, author.owner)
+            key, value = encode(decision.change, seq, node, self._topic_id, owner)
+            self._check_capacity(decision.change.item, value, owner if author.owner else "")
+            follower.awaited[node], unknown[node] = False, decision
             try:
                 if await self._log.append(key, value) == seq:
                     self.counters["writes"] += 1
                     return decision
                 self.counters["write_conflicts"] += 1
+                del unknown[node]
             except LogError as error:
                 self._note(error)
-                unknown[node] = decision
             attempt += 1
             await asyncio.sleep(self._random.uniform(0, min(_BACKOFF_S_MAX, 0.004 * attempt**2)))
+
+    def _check_capacity(self, item: Item, value: bytes, owner: str) -> None:
+        """:raises RegistryError: a new record would exceed the limit of the registry, or the share of its owner"""
+        if not item.name:
+            return  # there is only one global mode and one set of global settings, and an operator may need them now
+        growth = self.state.growth(item, decode_value(item, value, 0)[0])
+        limits = [("The registry", self.stored_bytes, "max.stored.bytes", self.bytes_max)]
+        if owner:
+            held = self._following().replay.bytes_by_owner[owner]
+            limits.append((f"The share of {owner}", held, "max.stored.bytes.per.user", self._user_bytes_max))
+        for what, held, name, bytes_max in limits:
+            if growth > 0 and held + growth > bytes_max:
+                raise RegistryError(
+                    Code.NOT_PERMITTED,
+                    f"{what} is full: it holds {held} bytes, this needs {growth} more, and the setting {name} is "
+                    f"{bytes_max}. Delete unused subjects or versions permanently, or raise the setting.",
+                )
 
     async def _sync(self, lease_until: float = math.inf) -> None:
         """Reads to the end of the log. Callers that wait at the same time share one request."""

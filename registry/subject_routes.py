@@ -67,21 +67,23 @@ async def get_by_metadata(call: Call, name: str) -> Json:
 async def register(call: Call, name: str) -> Json:
     """Adds a version, or finds it."""
     subject = await call.subject(name, Action.WRITE)
-    submission = (await _submission(call, subject, await call.body()))._replace(force=call.flag("force"))
+    submission = (await _to_compare(call, subject))._replace(force=call.flag("force"))
     now_ms = time.time_ns() // 1_000_000
-    may_evolve = await call.may(Action.EVOLVE, submission.subject)
-    # Ids are shared by the context. Taking the highest one would permanently leave none for others.
-    has_refused_id = submission.id is not None and not await call.may(Action.CONFIGURE, None)
+    may_evolve, is_operator = await call.may(Action.EVOLVE, subject), await call.may(Action.CONFIGURE, None)
 
     def decide(state: State, answers: Answers) -> Decision:
         decision = registration.register(state, answers, submission, now_ms)
-        if decision.change is not None and submission.subject in state.subjects and not may_evolve:
-            raise RegistryError(Code.FORBIDDEN, f"You may not add a version to the subject '{submission.subject}'.")
-        if decision.change is not None and has_refused_id:
-            raise RegistryError(Code.FORBIDDEN, "To choose an id, you need the right to configure the registry.")
+        if decision.change is None:
+            return decision
+        if subject in state.subjects and not may_evolve:
+            raise call.denied(Action.EVOLVE, subject, f"You may not add a version to the subject '{subject}'.")
+        # Taking the highest id would leave none for others, and a context can never be removed.
+        if not is_operator and (submission.id is not None or not state.has_context(split(subject)[0])):
+            what = "create a context" if submission.id is None else "choose an id"
+            raise call.denied(Action.CONFIGURE, subject, f"To {what}, you need the right to configure the registry.")
         return decision
 
-    response: Json = await call.run_with_parser(lambda answers: call.store.write(lambda state: decide(state, answers)))
+    response: Json = await call.run_with_parser(lambda answers: call.write(lambda state: decide(state, answers)))
     for warning in response.get("warnings", ()):
         call.store.counters["warnings"] += 1
         logger.warning("schema_hazard subject=%r version=%d %r", submission.subject, response["version"], warning)
@@ -104,7 +106,7 @@ async def look_up(call: Call, name: str) -> Json:
 async def check_compatibility(call: Call, name: str, number: str | None = None) -> Json:
     """Whether the schema in the body fits one version, or all that the level names."""
     only = None if number is None else version_number(number)
-    submission = await _submission(call, await call.subject(name, Action.READ), await call.body())
+    submission = await _to_compare(call, await call.subject(name, Action.READ))
     verdict = await call.ask(lambda state, answers: registration.try_out(state, answers, submission, only))
     response: Json = {"is_compatible": not verdict.errors}
     if call.flag("verbose"):
@@ -117,14 +119,14 @@ async def check_compatibility(call: Call, name: str, number: str | None = None) 
 async def delete_subject(call: Call, name: str) -> object:
     """Responds with the numbers of the versions."""
     subject, permanent = await call.subject(name, Action.DELETE), call.flag("permanent")
-    return await call.store.write(lambda state: deletion.delete_subject(state, subject, permanent=permanent))
+    return await call.write(lambda state: deletion.delete_subject(state, subject, permanent=permanent))
 
 
 async def delete_version(call: Call, name: str, number: str) -> object:
     """Responds with the number of the version."""
     version = version_number(number)
     subject, permanent = await call.subject(name, Action.DELETE), call.flag("permanent")
-    return await call.store.write(lambda state: deletion.delete_version(state, subject, version, permanent=permanent))
+    return await call.write(lambda state: deletion.delete_version(state, subject, version, permanent=permanent))
 
 
 async def _version(call: Call, name: str, number: str) -> Version:
@@ -138,6 +140,11 @@ async def _submission(call: Call, subject: str, body: Json) -> Submission:
     # Otherwise, a reference and `format=resolved` would show any schema.
     await call.require_references(split(subject)[0], submission.content)
     return submission
+
+
+async def _to_compare(call: Call, subject: str) -> Submission:
+    submission = await _submission(call, subject, await call.body())
+    return submission._replace(hides_differences=not await call.may_read_references(subject))
 
 
 def _selected(call: Call, versions: list[Version]) -> list[Version]:

@@ -1,16 +1,25 @@
 """Limits how fast passwords can be tried at the console and the schema registry. Pure.
 
 The brokers cannot do that: they see only the address of that program, and delay each login separately.
+
+Only failures at an address can refuse a login from there. Failures elsewhere just delay it, or else anybody could lock
+a user out. A password that has worked at an address is neither refused nor delayed there, because a guesser may share
+the address. That would tell the guesser which guess is right, so it holds only up to `REFUSALS_PER_USER_MAX`.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from typing import Final, NamedTuple
 
 WINDOW_S: Final = 60.0
 FAILURES_PER_ADDRESS_MAX: Final = 20
 FAILURES_PER_USER_MAX: Final = 10
+"""At one address. Beyond this many at all addresses together, the user's logins are delayed."""
+REFUSALS_PER_USER_MAX: Final = 1_000
+"""At one address, in one window."""
+DELAY_S_MAX: Final = 2.0
+_DELAY_PER_FAILURE_S: Final = 0.1
 _REMEMBERED_MAX: Final = 10_000
 
 
@@ -20,6 +29,7 @@ class Attempt(NamedTuple):
     time_s: float  # monotonic
     user: str
     address: str
+    password_hash: int
 
 
 class LoginRateLimit:
@@ -27,7 +37,9 @@ class LoginRateLimit:
 
     def __init__(self) -> None:
         self._failures: deque[Attempt] = deque(maxlen=_REMEMBERED_MAX)
-        self._known: deque[tuple[str, str]] = deque(maxlen=_REMEMBERED_MAX)  # user and address of past logins
+        self._known: dict[tuple[str, str], int] = {}  # by user and address: the last good password; the oldest first
+        self._refusals: Counter[tuple[str, str]] = Counter()  # of known users and addresses only
+        self._refusals_end_s = 0.0
 
     def admit(self, attempt: Attempt) -> bool:
         """Counts an attempt, or returns False: it must wait."""
@@ -37,15 +49,24 @@ class LoginRateLimit:
         return True
 
     def must_wait(self, attempt: Attempt) -> bool:
-        """Guesses from elsewhere do not lock a user out at an address from which that user has logged in before."""
+        """True if too many logins have failed at the attempt's address."""
         while self._failures and self._failures[0].time_s <= attempt.time_s - WINDOW_S:
             self._failures.popleft()
-        if len(self._failures) < FAILURES_PER_USER_MAX:
+        if attempt.time_s >= self._refusals_end_s:
+            self._refusals, self._refusals_end_s = Counter(), attempt.time_s + WINDOW_S
+        who = attempt.user, attempt.address
+        if self._is_known(attempt) and self._refusals[who] < REFUSALS_PER_USER_MAX:
             return False
-        of_address = [each for each in self._failures if each.address == attempt.address]
-        counted = of_address if (attempt.user, attempt.address) in self._known else self._failures
-        of_user = sum(each.user == attempt.user for each in counted)
-        return len(of_address) >= FAILURES_PER_ADDRESS_MAX or of_user >= FAILURES_PER_USER_MAX
+        users = [each.user for each in self._failures if each.address == attempt.address]
+        is_refused = len(users) >= FAILURES_PER_ADDRESS_MAX or users.count(attempt.user) >= FAILURES_PER_USER_MAX
+        if is_refused and who in self._known:
+            self._refusals[who] += 1
+        return is_refused
+
+    def delay_s(self, attempt: Attempt) -> float:
+        """How long the outcome of an admitted attempt must be held back, whether it is right or wrong."""
+        failures = 0 if self._is_known(attempt) else sum(each.user == attempt.user for each in self._failures)
+        return min(DELAY_S_MAX, _DELAY_PER_FAILURE_S * max(0, failures - FAILURES_PER_USER_MAX))
 
     def withdraw(self, attempt: Attempt) -> None:
         """Stops counting an attempt whose password was never checked."""
@@ -54,5 +75,15 @@ class LoginRateLimit:
 
     def succeeded(self, attempt: Attempt) -> None:
         self.withdraw(attempt)
-        if (attempt.user, attempt.address) not in self._known:
-            self._known.append((attempt.user, attempt.address))
+        self._known.pop((attempt.user, attempt.address), None)
+        self._known[attempt.user, attempt.address] = attempt.password_hash
+        if len(self._known) > _REMEMBERED_MAX:
+            del self._known[next(iter(self._known))]
+
+    def failed(self, attempt: Attempt) -> None:
+        """Forgets a password that has stopped working."""
+        if self._is_known(attempt):
+            del self._known[attempt.user, attempt.address]
+
+    def _is_known(self, attempt: Attempt) -> bool:
+        return self._known.get((attempt.user, attempt.address)) == attempt.password_hash

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Collection
 from typing import Any
 
 import httpx
 from harness.schemas_topic import SchemasTopic, TopicLog
 from harness.virtual_loop import VirtualLoop
-from klamm.registry.access import ALLOW_ALL, Access
+from klamm.registry.access import ALLOW_ALL, CALLER, CLIENT, Access, Action
 from klamm.registry.app import create_app
+from klamm.registry.brokers import Caller
+from klamm.registry.rights import rights_for
 from klamm.registry.store import Store
 from klamm.schemas.formats import format_of
 from klamm.schemas.schema import Difference, Direction, Forms, Schema
@@ -35,6 +38,18 @@ class InlineParser:
         return format_of(new.type).compare(new, old, direction, lenient=lenient)
 
 
+class User:
+    """The `Access` of a user who has logged in, and has all rights on some topics. An operator has every right."""
+
+    def __init__(self, name: str, *topics: str, is_operator: bool = False) -> None:
+        self.principal, self._names, self._is_operator = f"User:{name}", {*topics, None}, is_operator
+
+    async def allowed(self, scope: Any, action: Action, subjects: Collection[str | None]) -> Collection[str | None]:
+        if self._is_operator:
+            return subjects
+        return [each for each in subjects if any(right.name in self._names for right in rights_for(action, each))]
+
+
 class RegistryApi:
     """One instance. Call it with a request, such as `api("GET /subjects")`, to get the JSON of a success."""
 
@@ -44,7 +59,9 @@ class RegistryApi:
         self.store = Store(TopicLog(self.topic), **options)
         self.parser = InlineParser()
         self._loop = VirtualLoop()
-        transport = httpx.ASGITransport(create_app(self.store, self.parser, access))
+        app = create_app(self.store, self.parser, access)
+        login = {CALLER: Caller(access.principal, ""), CLIENT: access.principal} if isinstance(access, User) else {}
+        transport = httpx.ASGITransport(lambda scope, receive, send: app({**scope, **login}, receive, send))
         self._client = httpx.AsyncClient(transport=transport, base_url="http://registry")
 
     def __enter__(self) -> RegistryApi:

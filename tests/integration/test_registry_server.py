@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import shutil
@@ -150,7 +151,14 @@ def test_producers_and_consumers_need_only_the_rights_of_their_topic(setup: Setu
         assert "orders-value" not in outsider.get_subjects()
     assert setup.ask(setup.user("idle"), "GET /associations/resources/-/orders").json() == []
     in_context = {"schema": avro("item")}
+    assert setup.ask(shop, "POST /subjects/:.test:orders-key/versions", in_context).status_code == 403
+    operator = setup.user("operator")
+    setup.shell("klamm acls add --allow-principal User:operator --cluster --operation AlterConfigs")
+    wait_for(lambda: setup.ask(operator, "PUT /config/:.test:", {"compatibility": "FULL"}).status_code == 200)
     assert setup.ask(shop, "POST /subjects/:.test:orders-key/versions", in_context).status_code == 200
+    log = (setup.folder / "registry.log").read_text()
+    assert "changed principal='User:shop' host=127.0.0.1 what=register_schema subject='orders-value'" in log
+    assert "registry_denied principal='User:other' host=127.0.0.1 action=read id=" in log
     assert setup.ask(other, "POST /contexts/.test/subjects/orders-key/versions", in_context).status_code == 403
     for request in ("DELETE /subjects/orders-value", "PUT /config/orders-value", "PUT /config", "PUT /config/:.test:"):
         assert setup.ask(shop, request, {"compatibility": "NONE"}).status_code == 403, request
@@ -224,6 +232,18 @@ def test_an_acl_for_a_host_sees_the_http_client_and_ends_a_right(setup: Setup) -
     setup.shell("klamm acls add --deny-principal User:roaming --operation Write --topic hosts --deny-host 10.0.0.7")
     wait_for(lambda: status("10.0.0.7") == 403)
     assert status("10.0.0.8") == 200
+
+
+def test_a_stranger_locks_nobody_out(setup: Setup) -> None:
+    user = setup.user("victim")
+
+    def status(address: str, password: str) -> int:
+        login = base64.b64encode(f"{user}:{password}".encode()).decode()
+        headers = {"X-Forwarded-For": address, "Authorization": f"Basic {login}"}
+        return int(setup.ask(None, "GET /subjects", **headers).status_code)
+
+    assert [status("127.0.0.9", f"guess-{number}") for number in range(11)] == [401] * 10 + [429]
+    assert status("127.0.0.21", PASSWORD) == 200
 
 
 def test_it_has_the_metrics_that_page_alerts_and_dashboard_name(setup: Setup) -> None:

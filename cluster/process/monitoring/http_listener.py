@@ -36,8 +36,8 @@ CONNECTIONS_MAX: Final = 32
 _CHUNK_BYTES: Final = 64 * 1024
 _PLAIN: Final = "text/plain; charset=utf-8"
 _HOST_HEADER: Final = re.compile(r"\r\nhost:[ \t]*(\[[^]]*\]|[^:\s]*)", re.IGNORECASE)
-_LOCAL_HOST: Final = re.compile(r"[^.]*|[0-9.]+|\[.*\]|.*\.(localhost|internal)")
-"""Addresses, and names that no web site can own."""
+_LOCAL_HOST: Final = re.compile(r"[^.]*|[0-9.]+|\[.*\]|.*\.(localhost|internal|local|svc|[^._]*_[^.]*)\.?")
+"""Addresses, and names that no web site can own, such as those of services in Kubernetes and in a compose network."""
 
 
 class Monitored(Protocol):

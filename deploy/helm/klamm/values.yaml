@@ -57,6 +57,8 @@ registry:
   #   ca.pem               with TLS at GRPC: the authority of the brokers' certificates
   #   username, password   with SASL at GRPC: the registry's own login, by default with SCRAM-SHA-512
   secretName: ""
+  # Further names by which clients without a login reach the registry, such as that of an ingress.
+  hostNames: []
   resources:
     requests:
       cpu: 100m

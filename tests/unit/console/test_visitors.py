@@ -108,6 +108,22 @@ def test_behind_a_proxy_with_tls_the_cookie_needs_tls(team: Visitors, header: di
     assert ("Secure" in response.headers["set-cookie"].split("; ")) == bool(header)
 
 
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [
+        ({"Origin": "https://evil.example"}, 403),
+        ({"Origin": "http://console"}, 303),
+        ({"Origin": "http://console:3000"}, 403),
+        ({"Origin": "null"}, 403),
+        ({"Origin": "https://console:3000", "Sec-Fetch-Site": "same-site"}, 403),
+        ({"Origin": "https://proxy.example", "Sec-Fetch-Site": "same-origin"}, 303),
+    ],
+)
+def test_another_site_cannot_log_a_browser_in(team: Visitors, headers: dict[str, str], status: int) -> None:
+    response = asyncio.run(browser(team, follow_redirects=False).post("/login", data=ANN, headers=headers))
+    assert (response.status_code, "set-cookie" in response.headers) == (status, status == 303)
+
+
 def test_passwords_cannot_be_tried_without_end(team: Visitors, caplog: pytest.LogCaptureFixture) -> None:
     async def status(address: str, user: str, password: str = "wrong") -> int:
         async with browser(team, follow_redirects=False, address=address) as client:
@@ -115,21 +131,26 @@ def test_passwords_cannot_be_tried_without_end(team: Visitors, caplog: pytest.Lo
 
     async def main() -> None:
         assert await status("10.0.0.1", "ann", "right") == 303
-        at_once = [status(f"10.0.1.{number}", "ann") for number in range(login_rate_limit.FAILURES_PER_USER_MAX + 2)]
-        assert sorted(await asyncio.gather(*at_once))[-3:] == [200, 429, 429]
-        assert await status("10.0.0.2", "ann", "right") == 429
+        for address in ("10.0.1.0", "10.0.0.1"):
+            at_once = [status(address, "ann") for _ in range(login_rate_limit.FAILURES_PER_USER_MAX + 2)]
+            assert sorted(await asyncio.gather(*at_once))[-3:] == [200, 429, 429]
+        assert await status("10.0.1.0", "ann", "right") == 429
+        assert await status("10.0.0.2", "ann", "right") == 303, "nothing has failed there"
         assert await status("10.0.0.1", "ann", "right") == 303, "she has logged in from there before"
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(login_rate_limit, "WINDOW_S", 1e9)
+        patch.setattr(login_rate_limit, "DELAY_S_MAX", 0)
         asyncio.run(main())
     assert "console_login_failed user='ann' address='10.0.1.0'" in caplog.text
 
 
 def test_one_address_cannot_try_many_users_until_its_failures_are_old() -> None:
     limiter, limit = login_rate_limit.LoginRateLimit(), login_rate_limit.FAILURES_PER_ADDRESS_MAX
-    assert sum(limiter.admit(login_rate_limit.Attempt(0.0, f"user-{number}", "there")) for number in range(50)) == limit
-    assert limiter.admit(login_rate_limit.Attempt(login_rate_limit.WINDOW_S, "ann", "there"))
+    assert (
+        sum(limiter.admit(login_rate_limit.Attempt(0.0, f"user-{number}", "there", 0)) for number in range(50)) == limit
+    )
+    assert limiter.admit(login_rate_limit.Attempt(login_rate_limit.WINDOW_S, "ann", "there", 0))
 
 
 def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from harness.registry_api import RegistryApi, record
+from harness.registry_api import RegistryApi, User, record
 from harness.schemas_topic import SchemasTopic
 from klamm.registry.metrics import store_families
 from klamm.registry.sizes import DELETED_ID_BYTES, entry_size
@@ -80,3 +80,48 @@ def test_deletes_give_back_all_but_contexts_and_ids_and_a_new_instance_counts_th
         assert other.store.stored_bytes == api.store.stored_bytes
         names = {each.name for each in store_families(other.store)}
         assert {"klamm_registry_stored_bytes", "klamm_registry_stored_bytes_max"} <= names
+
+
+MALLORY = User("mallory", "mine")
+
+
+def fill(api: RegistryApi) -> int:
+    """Registers new subjects until the user's share is full, and returns their number."""
+    for count in range(100):
+        response = api.send(f"POST /subjects/mine-R{len(api.topic.history)}/versions", json={"schema": FIRST})
+        if response.status_code != 200:
+            assert response.json()["error_code"] == 42205 and "max.stored.bytes.per.user" in response.text
+            return count
+    raise AssertionError("the share has no end")
+
+
+def test_one_user_can_fill_only_a_share_of_the_registry() -> None:
+    with RegistryApi(access=MALLORY, bytes_max=40_000) as mallory:
+        assert fill(mallory) == 6
+        assert mallory.refusal("PUT /config/mine-value", compatibility="NONE") == 42205
+    with RegistryApi(mallory.topic, User("ann", "orders"), bytes_max=40_000) as ann:
+        ann.register("orders-value", SECOND)
+    with RegistryApi(mallory.topic, User("admin", is_operator=True), bytes_max=40_000) as admin:
+        for number in range(10):
+            admin.register(f"s{number}", FIRST)
+
+
+def test_a_share_outlasts_soft_deletes_and_compaction_and_a_permanent_delete_frees_it() -> None:
+    with RegistryApi(access=MALLORY, user_bytes_max=5_000) as mallory:
+        assert fill(mallory) == 3
+    with RegistryApi(mallory.topic, User("accomplice", "mine")) as accomplice:
+        accomplice("DELETE /subjects/mine-R0/versions/1")
+        accomplice.settle()
+    with RegistryApi(mallory.topic, MALLORY, user_bytes_max=5_000) as mallory:
+        assert fill(mallory) == 0
+        mallory("DELETE /subjects/mine-R0?permanent=true")
+        assert fill(mallory) == 1
+
+
+def test_the_ids_that_a_user_deletes_count_for_the_share() -> None:
+    with RegistryApi(access=MALLORY, user_bytes_max=3_200) as mallory:
+        for _ in range(3):
+            mallory.register("mine-value", FIRST)
+            mallory("DELETE /subjects/mine-value")
+            mallory("DELETE /subjects/mine-value?permanent=true")
+        assert fill(mallory) == 0

@@ -8,13 +8,20 @@ from typing import Any
 
 import httpx
 import pytest
+from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.proto.errors import NodeNotReadyError
 from klamm.registry.brokers import Credentials, LoginRefusedError
 from klamm.registry.errors import RegistryError
-from klamm.registry.logins import Logins
+from klamm.registry.logins import _CHECKS_AT_ONCE_MAX, Logins
 from klamm.registry.metrics import RequestMetrics
-from klamm.registry.middleware import IS_LOOPBACK, RequestMiddleware
-from klamm.transport.login_rate_limit import FAILURES_PER_USER_MAX, WINDOW_S
+from klamm.registry.middleware import RequestMiddleware
+from klamm.transport.login_rate_limit import (
+    DELAY_S_MAX,
+    FAILURES_PER_ADDRESS_MAX,
+    FAILURES_PER_USER_MAX,
+    REFUSALS_PER_USER_MAX,
+    WINDOW_S,
+)
 from starlette.responses import Response
 
 
@@ -37,20 +44,26 @@ class Cluster:
             raise LoginRefusedError("wrong")
         return f"User:{credentials.user}"
 
-    def statuses(self, *passwords: str, host: str = "10.0.0.1") -> list[int]:
-        """Of requests at the same time."""
+    def statuses(self, *passwords: str, host: str = "10.0.0.1", user: str = "ann") -> list[int]:
+        """Of requests at the same time. Sets `waited_s`."""
 
         async def status(password: str) -> int:
             try:
-                await self.logins.caller(f"Basic {base64.b64encode(f'ann:{password}'.encode()).decode()}", None, host)
+                await self.logins.caller(
+                    f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}", None, host
+                )
             except RegistryError as error:
                 return error.code.status
             return 200
 
-        async def all_at_once() -> list[int]:
-            return await asyncio.gather(*map(status, passwords))
+        async def all_at_once(loop: VirtualLoop) -> list[int]:
+            self.logins._places = asyncio.Semaphore(_CHECKS_AT_ONCE_MAX)  # each call has its own event loop
+            began_s = loop.time()
+            statuses = await asyncio.gather(*map(status, passwords))
+            self.waited_s = loop.time() - began_s
+            return statuses
 
-        return asyncio.run(all_at_once())
+        return run_virtual(all_at_once)
 
 
 def test_a_login_is_checked_once_and_ends_with_the_cache() -> None:
@@ -62,15 +75,47 @@ def test_a_login_is_checked_once_and_ends_with_the_cache() -> None:
     assert cluster.statuses("right", "new") == [401, 200]
 
 
-def test_guesses_are_rate_limited_and_the_cache_does_not_tell_the_right_one(caplog: pytest.LogCaptureFixture) -> None:
+def guesses(count: int) -> list[str]:
+    return [f"guess-{number}" for number in range(count)]
+
+
+def test_guesses_are_rate_limited(caplog: pytest.LogCaptureFixture) -> None:
     cluster = Cluster()
-    assert cluster.statuses("right") + cluster.statuses("right", host="10.0.0.2") == [200, 200]
-    assert cluster.statuses(*(f"guess-{number}" for number in range(50))).count(401) == FAILURES_PER_USER_MAX
-    assert cluster.statuses("right") + cluster.statuses("right", host="10.0.0.2") == [429, 200]
+    assert cluster.statuses(*guesses(50)).count(401) == FAILURES_PER_USER_MAX
+    assert cluster.statuses("right") == [429]
     cluster.now_s = WINDOW_S
     assert cluster.statuses("right") == [200]
     assert "user='ann' address=10.0.0.1" in caplog.text
-    assert "guess" not in caplog.text
+    assert "guess-" not in caplog.text
+
+
+def test_guesses_from_elsewhere_only_delay_a_first_login() -> None:
+    cluster = Cluster()
+    for number in range(9, 14):
+        cluster.statuses(*guesses(50), host=f"127.0.0.{number}")
+    assert (cluster.statuses("right", host="127.0.0.21"), cluster.waited_s) == ([200], pytest.approx(DELAY_S_MAX))
+    cluster.now_s = 30
+    assert (cluster.statuses("right", host="127.0.0.21"), cluster.waited_s) == ([200], 0)
+    assert (cluster.statuses("right", host="127.0.0.21", user="bob"), cluster.waited_s) == ([200], 0)
+
+
+def test_a_password_that_has_worked_stays_good_beside_a_guesser() -> None:
+    cluster = Cluster()
+    assert cluster.statuses("right") == [200]
+    statuses = cluster.statuses(*guesses(30)) + cluster.statuses(*guesses(30), user="bob")
+    assert statuses.count(401) == FAILURES_PER_ADDRESS_MAX
+    assert cluster.statuses("right") == [200]
+    cluster.now_s = 20  # the cache has expired
+    assert cluster.statuses("right") == [200]
+    cluster.password, cluster.now_s = "new", 40
+    assert cluster.statuses("right") + cluster.statuses("right") == [401, 429]
+
+
+def test_a_password_that_has_worked_cannot_be_guessed_without_end() -> None:
+    cluster = Cluster()
+    assert cluster.statuses("right") == [200]
+    cluster.statuses(*guesses(FAILURES_PER_USER_MAX))
+    assert cluster.statuses(*guesses(REFUSALS_PER_USER_MAX), "right")[-1] == 429
 
 
 @pytest.mark.parametrize(("password", "is_up", "status"), [("old", True, 401), ("right", False, 503)])
@@ -93,22 +138,25 @@ def test_a_header_that_is_no_login_is_refused_without_asking_the_cluster(header:
 
 
 @pytest.mark.parametrize(
-    ("method", "headers", "is_loopback", "status"),
+    ("method", "headers", "status"),
     [
-        ("POST", {"host": "localhost:8081"}, True, 200),
-        ("POST", {"host": "[::1]:8081"}, True, 200),
-        ("GET", {"host": "Schemas.example.com"}, True, 200),
-        ("GET", {"host": "evil.example:8081"}, True, 421),
-        ("GET", {"host": "any.example:8081"}, False, 200),
-        ("POST", {"host": "localhost", "origin": "https://evil.example"}, True, 403),
-        ("DELETE", {"host": "localhost", "origin": "null"}, False, 403),
+        ("GET", {"host": "evil.example:8081"}, 421),
+        ("POST", {"host": "localhost:8081"}, 200),
+        ("POST", {"host": "[::1]:8081"}, 200),
+        ("GET", {"host": "Schemas.example.com"}, 200),
+        ("GET", {"host": "10.0.0.5:8081"}, 200),
+        ("GET", {"host": "schema-registry:8081"}, 200),
+        ("GET", {"host": "registry.shop_default:8081"}, 200),
+        ("GET", {"host": "events-registry.kafka.svc:8081"}, 200),
+        ("GET", {"host": "events-registry.kafka.svc.cluster.local.:8081"}, 200),
+        ("GET", {"host": "a_b.svc.local.evil.example"}, 421),
+        ("GET", {"host": "evil.example."}, 421),
+        ("POST", {"host": "localhost", "origin": "https://evil.example"}, 403),
+        ("DELETE", {"host": "localhost", "origin": "null"}, 403),
     ],
 )
-def test_web_sites_are_kept_out(method: str, headers: dict[str, str], is_loopback: bool, status: int) -> None:
-    middleware = RequestMiddleware(Response(), lambda: None, ["schemas.example.com"], RequestMetrics())
-
-    async def app(scope: Any, receive: Any, send: Any) -> None:
-        await middleware({**scope, IS_LOOPBACK: is_loopback}, receive, send)
+def test_web_sites_are_kept_out(method: str, headers: dict[str, str], status: int) -> None:
+    app = RequestMiddleware(Response(), lambda: None, ["schemas.example.com"], RequestMetrics())
 
     async def ask() -> int:
         async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as client:

@@ -8,10 +8,9 @@ from typing import Any
 
 import pytest
 from klamm.proto.errors import NodeNotReadyError
-from klamm.registry.access import Action
+from klamm.registry.access import CALLER, Action
 from klamm.registry.brokers import Caller, Right
 from klamm.registry.errors import Code, RegistryError
-from klamm.registry.middleware import CALLER
 from klamm.registry.rights import ClusterAccess, rights_for
 
 
@@ -23,6 +22,9 @@ from klamm.registry.rights import ClusterAccess, rights_for
         (Action.EVOLVE, "orders-key-value", "Write orders-key"),
         (Action.DELETE, "orders-value", "Delete orders"),
         (Action.CONFIGURE, "orders-value", "AlterConfigs orders"),
+        (Action.READ, "orders-eu-shop.Order", "Read orders-eu, Write orders-eu"),
+        (Action.EVOLVE, "orders-A title-", "Write orders"),
+        (Action.WRITE, "common-types.proto", "Write None"),
         (Action.READ, "shop.Order", "Read None, Write None"),
         (Action.WRITE, "shop/money.proto", "Write None"),
         (Action.EVOLVE, ":.test:shop/money.proto", "Write shop_money.proto"),

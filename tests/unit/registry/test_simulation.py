@@ -247,11 +247,11 @@ def test_steady_look_ups_by_id_do_not_wait_for_the_cluster() -> None:
     assert not any(run_virtual(lambda _: run()))
 
 
-def _no_seq(change: records.Change, seq: int, node: int, topic: str) -> tuple[bytes, bytes]:
+def _no_seq(change: records.Change, seq: int, node: int, topic: str, owner: str) -> tuple[bytes, bytes]:
     return records.encode(change, None, node, topic)  # type: ignore[arg-type]
 
 
-def _same_node(change: records.Change, seq: int, node: int, topic: str) -> tuple[bytes, bytes]:
+def _same_node(change: records.Change, seq: int, node: int, topic: str, owner: str) -> tuple[bytes, bytes]:
     return records.encode(change, seq, 1, topic)
 
 

@@ -56,6 +56,8 @@ spec:
               value: {{ $protocol }}
             - name: SCHEMA_REGISTRY_KAFKASTORE_TOPIC_REPLICATION_FACTOR
               value: {{ len $servers | quote }}
+            - name: SCHEMA_REGISTRY_HOST_NAME
+              value: {{ prepend .Values.registry.hostNames (printf "%s.%s" $name .Release.Namespace) | join "," | quote }}
             {{- if $secret }}
             - name: SCHEMA_REGISTRY_LISTENERS
               value: https://0.0.0.0:8081
