@@ -304,6 +304,47 @@ OF_KLAMM: Final = (
         "token.encode(), certificate,",
         'token.encode(), b"",',
     ),
+    Hole(
+        "test_guesses_from_elsewhere_only_delay_a_first_login",
+        "transport/login_rate_limit.py",
+        " if each.address == attempt.address]",
+        "]",
+    ),
+    Hole(
+        "test_a_password_that_has_worked_stays_good_beside_a_guesser",
+        "transport/login_rate_limit.py",
+        "self._refusals[who] < REFUSALS_PER_USER_MAX",
+        "False",
+    ),
+    Hole("test_a_subject_with_the_name_of_a_topic_follows_that_topic", "registry/rights.py", ")-.+", ")-(?:key|value)"),
+    Hole("test_one_user_can_fill_only_a_share_of_the_registry", "registry/store.py", "if owner:", "if False:"),
+    Hole(
+        "test_a_producer_cannot_create_a_context",
+        "registry/subject_routes.py",
+        " or not state.has_context(split(subject)[0])",
+        "",
+    ),
+    Hole(
+        "test_a_verdict_names_no_field_of_a_reference_that_the_client_may_not_read",
+        "registry/registration.py",
+        "if submission.hides_differences:",
+        "if False:",
+    ),
+    Hole(
+        "test_every_change_of_the_registry_leaves_a_line",
+        "registry/store.py",
+        "last is not None and last.change is not None",
+        "False",
+    ),
+    Hole("test_refusals_leave_a_line_and_shorter_lists_do_not", "registry/call.py", "self._denials.info(", "print("),
+    Hole(
+        "test_a_worker_does_not_get_the_passwords_in_the_environment",
+        "schemas/worker_process.py",
+        " if _INHERITED.fullmatch(name)",
+        "",
+    ),
+    Hole("test_web_sites_are_kept_out", "registry/middleware.py", "if not has_login:", "if False:"),
+    Hole("test_another_site_cannot_log_a_browser_in", "console/app.py", "if _is_cross_origin(request):", "if False:"),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

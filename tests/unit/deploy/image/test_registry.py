@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from harness.manifests import DEPLOY, chart_manifests, the_one
+from harness.manifests import DEPLOY, NAMESPACE, chart_manifests, the_one
 from harness.samples import sample
 from klamm.deploy.image import run_folder
 from klamm.deploy.image.__main__ import _registry_beside
@@ -106,6 +106,13 @@ def test_the_charts_registry_is_protected_like_the_brokers(protocol: str, secret
     assert the_one(own, "Service")["spec"]["selector"] == pod["metadata"]["labels"]
     rules = the_one(own, "NetworkPolicy")["spec"]["ingress"]
     assert [rule["ports"] for rule in rules if "from" not in rule] == [[{"port": 8081}]]
+
+
+def test_the_charts_registry_knows_the_name_of_its_service() -> None:
+    manifests = chart_manifests(registry={"enabled": True, "hostNames": ["schemas.example.com"]})
+    (container,) = the_one(manifests, "Deployment")["spec"]["template"]["spec"]["containers"]
+    variables = {each["name"].removeprefix(PREFIX): each["value"] for each in container["env"]}
+    assert settings_of(**variables).host_names == (f"events-registry.{NAMESPACE}", "schemas.example.com")
 
 
 def test_the_chart_refuses_a_registry_without_a_secret_for_secure_brokers() -> None:
