@@ -97,6 +97,7 @@ class BrokerComponents:
         self._fail = on_fatal
         self._on_replicas = on_replicas
         self._forwarding = ForwardingService()
+        self._authorizer = Authorizer(config.authorization, self.image, clock)
         self._build_lifecycle()
         self._build_replication()
         self._build_metadata(file_system)
@@ -240,6 +241,7 @@ class BrokerComponents:
             store=CoordinatorStore(self.groups.coordinator_of, ask_broker, self.groups.write_share_state, self._clock),
             forwarder=self.forwarder,
             submit=self._commands.submit,
+            authorizer=self._authorizer,
             settings=self.groups.settings.of,
             image=self.image,
             clock=self._clock,
@@ -259,7 +261,7 @@ class BrokerComponents:
         connections = ConnectionWatch(config.grpc_limits, has_logins=config.grpc_security.sasl is not None)
         self.connections = connections
         self.logins = GrpcLogins(config.grpc_security, self.image, self._clock, commands.submit, connections.logged_in)
-        authorizer = Authorizer(config.authorization, self.image, self._clock)
+        authorizer = self._authorizer
         self.metadata.add_listener(authorizer.metadata_applied)
         quotas = ClientQuotas(self.image, self._clock)
         warnings = ClientWarnings(self._clock)

@@ -32,11 +32,30 @@ _STREAMS_ASSIGNORS: Final = "group.streams.assignors"
 _STICKY: Final = "sticky"
 _DAY_MS: Final = 86_400_000
 DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+DEAD_LETTER_COPY: Final = "errors.deadletterqueue.copy.record.enable"
 DEAD_LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
 DEAD_LETTER_AUTO_CREATE: Final = "errors.deadletterqueue.auto.create.topics.enable"
+AUTHOR_KEYS: Final = {name: f"{name}.author" for name in (DEAD_LETTER_TOPIC, DEAD_LETTER_COPY)}
+"""Brokers act on these settings with the rights of the user who has set them. The controllers store that user under a
+second key, which clients can neither see nor change."""
 
 BrokerValues = Mapping[str, Any]
 """The typed values of a broker's settings, by their names. Those that it does not declare are missing."""
+
+
+class Author(NamedTuple):
+    """The user who has set a setting, and from where. The principal is empty if no client has."""
+
+    principal: str
+    host: str
+
+    def encode(self) -> str:
+        return f"{self.host} {self.principal}"
+
+    @classmethod
+    def decode(cls, text: str) -> Author:
+        host, _, principal = text.partition(" ")
+        return cls(principal, host)
 
 
 class Limit(NamedTuple):
@@ -180,7 +199,7 @@ _DEFINITIONS: Final = (
         "",
     ),
     ConfigKey(
-        "errors.deadletterqueue.copy.record.enable",
+        DEAD_LETTER_COPY,
         "boolean",
         boolean,
         "false",
@@ -260,7 +279,9 @@ class GroupSettings:
     consumer_session_timeout_ms: int
     errors_deadletterqueue_auto_create_topics_enable: bool  # the broker's: no group has its own
     errors_deadletterqueue_copy_record_enable: bool
+    errors_deadletterqueue_copy_record_enable_author: Author
     errors_deadletterqueue_topic_name: str
+    errors_deadletterqueue_topic_name_author: Author
     errors_deadletterqueue_topic_name_prefix: str  # the broker's, too
     share_acquire_mode: str
     share_assignment_interval_ms: int
@@ -298,6 +319,7 @@ class GroupSettings:
             values[_STREAMS_ASSIGNOR] = _streams_assignors(broker)[0]
         first_pause_ms = values["share.retry.backoff.ms"]
         values["share.retry.backoff.max.ms"] = max(first_pause_ms, values["share.retry.backoff.max.ms"])
+        values |= {key: Author.decode(overrides.get(key, "")) for key in AUTHOR_KEYS.values()}
         values[DEAD_LETTER_PREFIX] = broker.get(DEAD_LETTER_PREFIX, "dlq.")
         values[DEAD_LETTER_AUTO_CREATE] = broker.get(DEAD_LETTER_AUTO_CREATE, False)
         return cls(**{name.replace(".", "_"): value for name, value in values.items()})

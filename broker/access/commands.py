@@ -14,7 +14,7 @@ from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.security.command_rights import missing_right
 from ...cluster.security.quotas import address_mistake
-from ...cluster.security.settings_access import AUTHORIZATION_FAILED, settings_resource, topics_written_by
+from ...cluster.security.settings_access import AUTHORIZATION_FAILED, further_rights, settings_resource
 from ...proto import command_pb2
 from ...proto.command_pb2 import Command, CommandResponse
 from ...proto.errors import ErrorCode
@@ -159,7 +159,7 @@ class ClientCommands:
         """The outcome for an entry that the controllers are not asked about; None if they are."""
         client = self._client
         if isinstance(entry, command_pb2.AlterConfigsResource):
-            return self._configs_refusal(entry)
+            return self._configs_refusal(entry, image)
         name = entry.name
         if isinstance(entry, command_pb2.TopicReference) and not name:
             name = _name_of(entry.topic_id, image)
@@ -168,14 +168,17 @@ class ClientCommands:
                 return None if may_delete else _refused_topic(entry, ErrorCode.UNKNOWN_TOPIC_ID)
         return None if client.may(items.operation, ResourceType.TOPIC, name) else items.refused(entry)
 
-    def _configs_refusal(self, entry: command_pb2.AlterConfigsResource) -> command_pb2.AlterConfigsOutcome | None:
+    def _configs_refusal(
+        self, entry: command_pb2.AlterConfigsResource, image: MetadataImage
+    ) -> command_pb2.AlterConfigsOutcome | None:
         if not self._client.may(Operation.ALTER_CONFIGS, *settings_resource(entry.resource_type, entry.resource_name)):
             return _refused_configs(entry)
-        if all(self._client.may(Operation.WRITE, ResourceType.TOPIC, name) for name in topics_written_by(entry)):
-            return None
-        outcome = _refused_configs(entry)
-        outcome.error_code, outcome.error_message = _TOPIC, "To name a dead-letter topic, you need Write on it"
-        return outcome
+        for right in further_rights(entry, image):
+            if not self._client.may(right.operation, right.resource_type, right.name):
+                outcome = _refused_configs(entry)
+                outcome.error_code, outcome.error_message = AUTHORIZATION_FAILED[right.resource_type], right.refusal
+                return outcome
+        return None
 
     async def create_missing(self, names: Iterable[str]) -> frozenset[str]:
         """Creates missing topics on first use. Returns the names of those that the client may not create."""

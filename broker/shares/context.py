@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from ..coordination.state_topic import Submit
     from ..peers.forwarder import Forwarder
     from ..replication.replica_manager import ReplicaManager
+    from ..security.authorizer import Authorizer
     from .delivery import AcknowledgeType
     from .stored_state import StateStore
 
@@ -42,13 +43,14 @@ class ShareContext:
         store: StateStore,
         forwarder: Forwarder,
         submit: Submit,
+        authorizer: Authorizer,
         settings: Callable[[str], GroupSettings],
         image: Callable[[], MetadataImage],
         clock: Clock,
         on_fatal: Callable[[Exception], None],
     ) -> None:
         """`settings` returns the same object for a group until they change. `on_fatal` is called after a bug.
-        `forwarder` writes dead letters, and `submit` creates their topics."""
+        `forwarder` writes dead letters, `submit` creates their topics, and `authorizer` checks who may ask for that."""
         self._on_fatal = on_fatal
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._log = BoundedLog(logger)
@@ -56,6 +58,7 @@ class ShareContext:
         self.store = store
         self.forwarder = forwarder
         self.submit = submit
+        self.authorizer = authorizer
         self.settings = settings
         self.image = image
         self.clock = clock

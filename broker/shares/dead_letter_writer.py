@@ -3,8 +3,9 @@
 Kafka gives up after five attempts, and archives the record without a letter. Here it stays ARCHIVING until its letter
 is written, and the reason is shown in the log, in the group's progress and among the cluster's problems.
 
-The broker writes in its own name. The topic must have agreed to that with a setting, and the user who names it in a
-group's settings needs the right to write to it (broker/access/commands.py).
+The broker writes in its own name, so it checks the rights of the users who have asked for that, at each write. The one
+who has named the topic needs Write on it. For a copy, that user and the one who has turned copies on need Read on the
+source.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.dead_letter_topic import dead_letter_problem
 from ...cluster.image import TopicImage
+from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.topic_config import DEAD_LETTER_ENABLE, TopicConfig
 from ...proto.command_pb2 import Command, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import (
@@ -33,15 +35,17 @@ from ...proto.identifiers import NONE_ID, TopicIdPartition
 from ...proto.records.codec import build_batch, compression_number, new_builder
 from ...proto.records_pb2 import ReadRequest, Record
 from ..replication.batches.batch_preparation import in_thread
+from ..security.identity import ClientIdentity
 from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
-    from ...cluster.group_settings import GroupSettings
+    from ...cluster.group_settings import Author, GroupSettings
     from ..coordination.state_topic import Submit
     from ..peers.forwarder import Forwarder
     from ..replication.partition import Partition
+    from ..security.authorizer import Authorizer
     from .leased_state import LeasedState
 
 logger = logging.getLogger(__name__)
@@ -52,6 +56,7 @@ _BATCH_BYTES: Final = 128 * 1024
 """Also the size of a read. A larger record is read and written alone."""
 _READ_RECORDS_MAX: Final = 500
 _DELETED: Final = "the record was deleted before its dead letter was written"
+_NOT_READABLE: Final = "a user who has set up the group's dead letters may not read the record's topic"
 
 
 class DeadLetterWriter:
@@ -66,6 +71,7 @@ class DeadLetterWriter:
         settings: Callable[[], GroupSettings],
         forwarder: Forwarder,
         submit: Submit,
+        authorizer: Authorizer,
         clock: Clock,
         on_change: Callable[[], None],
         on_problem: Callable[[Partition], None],
@@ -76,6 +82,7 @@ class DeadLetterWriter:
         self._settings = settings
         self._forwarder = forwarder
         self._submit = submit
+        self._authorizer = authorizer
         self._clock = clock
         self._on_change = on_change
         self._on_problem = on_problem
@@ -108,8 +115,11 @@ class DeadLetterWriter:
             return ""
         if problem := dead_letter_problem(self._settings(), image):
             return problem
+        author = self._settings().errors_deadletterqueue_topic_name_author
+        if not self._may(author, Operation.WRITE, name):
+            return f"The user who has named {name!r} may not write to it: allow that, or name the topic again yourself"
         if name not in image.topics:
-            await self._create_topic(name)
+            await self._create_topic(name, author)
             return "" if name in self._forwarder.image().topics else f"The topic {name!r} is being created"
         config = image.topic_config(name)
         self._forget_refusals(core, config)
@@ -122,6 +132,10 @@ class DeadLetterWriter:
             "that topic's max.message.bytes, or give the group errors.deadletterqueue.copy.record.enable=false"
         )
 
+    def _may(self, author: Author, operation: Operation, topic: str) -> bool:
+        client = ClientIdentity(author.principal, author.host)
+        return not author.principal or self._authorizer.allows(client, operation, ResourceType.TOPIC, topic)
+
     def _skip_letters(self, core: SharePartition) -> None:
         """The group reads its own dead-letter topic. The records are there already, and new letters would loop."""
         for first_offset, last_offset, _, _ in core.dead_letter_ranges():
@@ -129,10 +143,11 @@ class DeadLetterWriter:
             core.archived(first_offset, last_offset)
         self._on_change()
 
-    async def _create_topic(self, name: str) -> None:
+    async def _create_topic(self, name: str, author: Author) -> None:
         topic = CreatableTopic(name=name, num_partitions=NONE_ID, replication_factor=NONE_ID)
         topic.configs[DEAD_LETTER_ENABLE] = "true"
         command = Command(request_id=uuid.uuid4().bytes, create_topics=CreateTopicsCommand(topics=[topic]))
+        command.principal, command.client_host = author  # the controllers check the right to create it
         response = await self._submit(command, _TIMEOUT_MS)
         outcome = response if response.error_code else response.create_topics.topics[0]
         if outcome.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
@@ -152,14 +167,20 @@ class DeadLetterWriter:
     # --- letters ---------------------------------------------------------------------------------------------
 
     async def _letters(self, core: SharePartition) -> AsyncGenerator[DeadLetter, None]:
-        wants_copies = self._settings().errors_deadletterqueue_copy_record_enable
+        settings = self._settings()
+        wants_copies = settings.errors_deadletterqueue_copy_record_enable
+        authors = (
+            settings.errors_deadletterqueue_topic_name_author,
+            settings.errors_deadletterqueue_copy_record_enable_author,
+        )
         for first_offset, last_offset, delivery_count, reason in core.dead_letter_ranges():
             copies: dict[int, Record | str] = {}
             for offset in range(first_offset, last_offset + 1):
                 if offset in self._too_large:
                     continue
                 if wants_copies and offset not in copies:
-                    copies = await self._read(offset, last_offset)
+                    may_copy = all(self._may(author, Operation.READ, self._origin.topic) for author in authors)
+                    copies = await self._read(offset, last_offset) if may_copy else {offset: _NOT_READABLE}
                 yield dead_letter(self._origin, offset, delivery_count, reason, copies.get(offset, ""))
 
     async def _read(self, offset: int, last_offset: int) -> dict[int, Record | str]:

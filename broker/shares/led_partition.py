@@ -205,6 +205,7 @@ class LedPartition:
                 settings=lambda: self.settings,
                 forwarder=self._context.forwarder,
                 submit=self._context.submit,
+                authorizer=self._context.authorizer,
                 clock=self._context.clock,
                 on_change=self.changed,
                 on_problem=self._on_problem,

@@ -116,7 +116,9 @@ def set_up_queue(admin: Admin, group_id: str, topics: Collection[str], settings:
     replicas = max((len(topic.partitions[0].replicas) for topic in described), default=-1)
     is_new = bool(dead_letters) and _prepare_dead_letter_topic(admin, dead_letters, topics, replicas)
     try:
-        admin.alter_configs([group_resource(group_id, wanted)])
+        # Not what the group has already: brokers would then write another user's dead letters with the caller's rights.
+        if changes := {name: value for name, value in wanted.items() if name in settings or name not in own}:
+            admin.alter_configs([group_resource(group_id, changes)])
     except KafkaError as error:
         if is_new and not error.retriable:
             admin.delete_topics([dead_letters])

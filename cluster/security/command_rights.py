@@ -16,7 +16,7 @@ from ..image import MetadataImage
 from .acls import CLUSTER_NAME, Operation, ResourceType
 from .audit_trail import Question
 from .authorization import Authorization
-from .settings_access import AUTHORIZATION_FAILED, settings_resource, topics_written_by
+from .settings_access import AUTHORIZATION_FAILED, further_rights, settings_resource
 
 _ON_CLUSTER: Final = {
     "add_controller": Operation.ALTER,
@@ -89,8 +89,8 @@ def _rights(command: Command, kind: str, image: MetadataImage) -> Iterator[_Righ
     elif kind == "incremental_alter_configs":
         for resource in command.incremental_alter_configs.resources:
             yield _Right(Operation.ALTER_CONFIGS, *settings_resource(resource.resource_type, resource.resource_name))
-            for name in topics_written_by(resource):
-                yield _Right(Operation.WRITE, topic, name)
+            for right in further_rights(resource, image):
+                yield _Right(right.operation, right.resource_type, right.name)
     else:
         yield _Right(_ON_CLUSTER.get(kind, Operation.CLUSTER_ACTION), ResourceType.CLUSTER, CLUSTER_NAME)
 

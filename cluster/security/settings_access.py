@@ -2,19 +2,37 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from ...proto.command_pb2 import ALTER_CONFIG_DELETE, AlterConfigsResource
 from ...proto.errors import ErrorCode
+from ..dynamic_keys import is_of_security
 from ..group_settings import DEAD_LETTER_TOPIC
-from ..records import CONFIG_RESOURCE_GROUP, CONFIG_RESOURCE_TOPIC
-from .acls import CLUSTER_NAME, ResourceType
+from ..image import MetadataImage
+from ..records import (
+    CONFIG_RESOURCE_BROKER,
+    CONFIG_RESOURCE_BROKER_LOGGER,
+    CONFIG_RESOURCE_GROUP,
+    CONFIG_RESOURCE_TOPIC,
+)
+from . import audit_trail
+from .acls import CLUSTER_NAME, Operation, ResourceType
 
 AUTHORIZATION_FAILED: Final = {
     ResourceType.TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ResourceType.GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
     ResourceType.CLUSTER: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
 }
+
+
+class FurtherRight(NamedTuple):
+    """A right, and the message for a client that lacks it."""
+
+    operation: Operation
+    resource_type: ResourceType
+    name: str
+    refusal: str
 
 
 def settings_resource(config_resource_type: int, name: str) -> tuple[ResourceType, str]:
@@ -29,13 +47,21 @@ def settings_resource(config_resource_type: int, name: str) -> tuple[ResourceTyp
     return ResourceType.CLUSTER, CLUSTER_NAME
 
 
-def topics_written_by(resource: AlterConfigsResource) -> list[str]:
-    """The topics on which a client needs Write for this change of settings.
+def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iterator[FurtherRight]:
+    """The rights that a change of settings needs besides AlterConfigs, because it does more than that right names.
 
-    Brokers write a group's dead letters in their own name. In Kafka, whoever may configure a group can therefore put
-    any record into every dead-letter topic.
+    Kafka asks for none of them. There, whoever may set quotas can also give a super user a password.
     """
-    if resource.resource_type != CONFIG_RESOURCE_GROUP:
-        return []
-    changes = (it for it in resource.configs if it.name == DEAD_LETTER_TOPIC and it.operation != ALTER_CONFIG_DELETE)
-    return [name for change in changes if (name := change.value.strip())]
+    kind, names = resource.resource_type, {config.name for config in resource.configs}
+    on_cluster = Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME
+    if kind == CONFIG_RESOURCE_BROKER:
+        replaced = image.configs.get((kind, resource.resource_name), {}) if resource.replace else {}
+        if any(map(is_of_security, (*names, *replaced))):  # a deleted one brings back the logins of the file
+            yield FurtherRight(*on_cluster, "To change settings of TLS or SASL, you need Alter on the cluster")
+    elif kind == CONFIG_RESOURCE_BROKER_LOGGER and audit_trail.logger.name in names:
+        yield FurtherRight(*on_cluster, "To change the level of the audit trail, you need Alter on the cluster")
+    elif kind == CONFIG_RESOURCE_GROUP:
+        for config in resource.configs:
+            if config.name == DEAD_LETTER_TOPIC and config.operation != ALTER_CONFIG_DELETE and config.value.strip():
+                refusal = "To name a dead-letter topic, you need Write on it"
+                yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, config.value.strip(), refusal)

@@ -13,7 +13,7 @@ from typing import Final
 
 from ...cluster.config_key import ConfigKey
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
-from ...cluster.group_settings import GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX
+from ...cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX, Author
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.partition import NO_EVIDENCE
 from ...cluster.records import (
@@ -55,7 +55,7 @@ _SCOPES: Final[Mapping[int, str]] = {CONFIG_RESOURCE_TOPIC: "topic", CONFIG_RESO
 
 
 def decide_incremental_alter_configs(
-    image: MetadataImage, command: command_pb2.IncrementalAlterConfigsCommand
+    image: MetadataImage, command: command_pb2.IncrementalAlterConfigsCommand, author: Author
 ) -> ControllerResult:
     """Sets and deletes keys, or replaces all of them. Each resource is decided separately."""
     if len(command.resources) > ENTRIES_PER_COMMAND_MAX:
@@ -72,7 +72,7 @@ def decide_incremental_alter_configs(
                 f"resource {resource.resource_name!r} is named more than once: each may be named once",
             )
         else:
-            changes = _within_count(_changes(image, resource, key_check), image, resource, counts)
+            changes = _within_count(_changes(image, resource, key_check, author), image, resource, counts)
         error = changes if isinstance(changes, ItemError) else None
         if not isinstance(changes, ItemError):
             records.extend(changes)
@@ -123,7 +123,7 @@ class KeyCheck:
 
 
 def _changes(
-    image: MetadataImage, resource: command_pb2.AlterConfigsResource, key_check: KeyCheck
+    image: MetadataImage, resource: command_pb2.AlterConfigsResource, key_check: KeyCheck, author: Author
 ) -> list[MetadataRecord] | ItemError:
     key = (int(resource.resource_type), resource.resource_name)
     error = _resource_error(
@@ -143,6 +143,10 @@ def _changes(
         wanted[config.name] = value
     if resource.replace:
         wanted |= dict.fromkeys(stored.keys() - wanted.keys())
+    for name, author_key in AUTHOR_KEYS.items():
+        wanted.pop(author_key, None)  # it changes only with its setting
+        if name in wanted:
+            wanted[author_key] = author.encode() if wanted[name] and author.principal else None
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:
         problem = conflict({name: value for name, value in {**stored, **wanted}.items() if value is not None})
         if problem is not None:

@@ -16,6 +16,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from ...cluster.features import FIRST_METADATA_VERSION, METADATA_VERSION
+from ...cluster.group_settings import Author
 from ...cluster.history import History, Tenure
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.invariant import InvariantError
@@ -75,7 +76,7 @@ _DECIDE: Final[dict[str, Callable[[MetadataImage, Command], ControllerResult]]] 
         image, command.create_partitions, command.seed
     ),
     "incremental_alter_configs": lambda image, command: decide_incremental_alter_configs(
-        image, command.incremental_alter_configs
+        image, command.incremental_alter_configs, Author(command.principal, command.client_host)
     ),
     "alter_partition": lambda image, command: decide_alter_partition(image, command.alter_partition),
     "elect_leaders": lambda image, command: decide_elect_leaders(image, command.elect_leaders),

@@ -28,6 +28,7 @@ from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.replica_manager import ReplicaConfig, ReplicaManager
 from klamm.broker.replication.streams.transport import GrpcReplicaTransport, ReplicaStream
 from klamm.broker.replication.transactions.verification import TransactionVerifier
+from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
@@ -150,6 +151,7 @@ class OneBroker:
             store=CoordinatorStore(self.groups.coordinator_of, self._ask_broker, self.groups.write_share_state, clock),
             forwarder=Forwarder(BrokerId(1), lambda: self._seen, forwarding, self.replica_manager, self.next_id),
             submit=lambda command, timeout_ms: self.context.admin.submit(command, timeout_ms),
+            authorizer=Authorizer(settings.authorization, lambda: self._seen, clock),
             settings=self.groups.settings.of,
             image=lambda: self._seen,
             clock=clock,

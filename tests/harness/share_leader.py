@@ -15,11 +15,14 @@ from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.verification import ProducerTransaction, VerificationRequest
+from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
 from klamm.cluster.group_settings import GroupSettings
+from klamm.cluster.security.authorization import Authorization
+from klamm.cluster.security.command_rights import missing_right
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import BrokerId, LeaderEpoch, ProducerId, TopicIdPartition
@@ -91,6 +94,7 @@ class ShareLeader:
             store=self.store,
             forwarder=self.forwarder,
             submit=self._submit,
+            authorizer=Authorizer(Authorization(True), lambda: broker.cluster.image, self),
             settings=lambda _: self.settings,
             image=lambda: broker.cluster.image,
             clock=self,
@@ -106,6 +110,8 @@ class ShareLeader:
         if command.create_topics.validate_only:
             self.settings = replace(self.settings, **self.unseen_settings)
             return CommandResponse()
+        if missing := missing_right(command, self.broker.cluster.image, Authorization(True)):
+            return CommandResponse(error_code=missing.error)
         (topic,) = command.create_topics.topics
         created = self.broker.cluster.create_topic(topic.name, 1, 1, **topic.configs)
         await self.replay()

@@ -17,6 +17,7 @@ from klamm.broker.peers.forwarder import Forwarder
 from klamm.broker.peers.links import Link
 from klamm.broker.peers.service import ForwardingService
 from klamm.broker.replication.replica_manager import ReplicaManager
+from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
@@ -24,6 +25,7 @@ from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.state_requests import ask_over
 from klamm.cluster.group_settings import GroupSettings
 from klamm.cluster.image import MetadataImage
+from klamm.cluster.security.authorization import Authorization
 from klamm.proto.errors import NetworkError
 from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from klamm.proto.identifiers import BrokerId
@@ -84,6 +86,7 @@ class ShareBroker(TransactionBroker):
             store=self.world.stored.watching(store),
             forwarder=self.forwarder,
             submit=self._command,
+            authorizer=Authorizer(Authorization(), lambda: self.image, self.clock),
             settings=self._settings_of,
             image=lambda: self.image,
             clock=self.clock,

@@ -7,6 +7,7 @@ from dataclasses import fields
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import GroupState
+from klamm.cluster.group_settings import AUTHOR_KEYS
 from klamm.cluster.group_settings import GROUP_CONFIG_KEYS, LIMITS, GroupSettings
 from klamm.cluster.records import CONFIG_RESOURCE_GROUP, config_record
 from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
@@ -51,7 +52,7 @@ def test_heartbeats_are_due_before_the_session_ends_whatever_is_stored() -> None
 
 def test_keys_fields_and_the_brokers_defaults_agree() -> None:
     of_brokers = ["errors.deadletterqueue.auto.create.topics.enable", "errors.deadletterqueue.topic.name.prefix"]
-    names = sorted([*GROUP_CONFIG_KEYS, *of_brokers])
+    names = sorted([*GROUP_CONFIG_KEYS, *of_brokers, *AUTHOR_KEYS.values()])
     assert [each.name for each in fields(GroupSettings)] == [name.replace(".", "_") for name in names]
     broker = values_of(GroupConfig())
     assert GroupSettings.resolve({}, broker) == GroupSettings.resolve({}, {})

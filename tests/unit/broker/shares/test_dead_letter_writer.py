@@ -16,6 +16,8 @@ from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Fetch
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.share_partition import EXHAUSTED, REJECTED
 from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
+from klamm.cluster.group_settings import Author
+from klamm.cluster.security.acls import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset, TopicPartition
 from klamm.proto.problems_pb2 import ProblemKind
@@ -23,6 +25,7 @@ from klamm.proto.records.codec import build_batch, new_builder
 from klamm.proto.records_pb2 import ReadRequest, Record
 
 LIMITS = FetchLimits(1_000, False, 1 << 20, 1, 5_000)
+ANN, BOB = Author("User:ann", "10.0.0.1"), Author("User:bob", "10.0.0.2")
 FIT = {"errors_deadletterqueue_group_enable": "true"}
 
 
@@ -185,3 +188,47 @@ async def test_a_group_that_reads_its_own_dead_letters_makes_no_loop(leader: Sha
     await leader.fill(1, topic="dlq.t")
     await reject_all(leader, member=leader.member("a", leader.partition(topic="dlq.t")))
     assert (await until(leader, lambda it: not it.lag, "dlq.t")).end_offset == 1
+
+
+async def allow(leader: ShareLeader, user: Author, operation: Operation, topic: str) -> None:
+    entry = AccessControlEntry(ResourceType.TOPIC, PatternType.LITERAL, topic, *user, operation, Permission.ALLOW)
+    leader.broker.cluster.run(create_acls={"entries": [entry.to_message()]})
+    await leader.replay()
+
+
+@with_share_leader()
+async def test_a_copy_needs_read_on_its_source_for_both_users_who_asked_for_it(leader: ShareLeader) -> None:
+    await prepare(leader, **FIT)
+    await allow(leader, ANN, Operation.WRITE, "dlq.t")
+    await allow(leader, BOB, Operation.WRITE, "dlq.t")
+    await allow(leader, BOB, Operation.READ, "t")
+    member = leader.member("a")
+    for named, turned_on in ((ANN, ANN), (ANN, BOB), (BOB, ANN), (BOB, BOB)):
+        leader.configure(
+            errors_deadletterqueue_topic_name_author=named, errors_deadletterqueue_copy_record_enable_author=turned_on
+        )
+        await produce(leader, b"key", b"value", ("card", b"1234"))
+        await reject_all(leader, member=member)
+        await until(leader, lambda it: not it.lag)
+    seen = [(it.key, it.value, "card" in facts(it), "copy.missing" in facts(it)) for it in await letters(leader)]
+    assert seen == [(b"", b"", False, True)] * 3 + [(b"key", b"value", True, False)]
+
+
+@with_share_leader()
+async def test_letters_wait_while_the_user_who_named_their_topic_may_not_write_or_create_it(
+    leader: ShareLeader,
+) -> None:
+    leader.configure(
+        errors_deadletterqueue_topic_name="dlq.t",
+        errors_deadletterqueue_topic_name_author=ANN,
+        errors_deadletterqueue_auto_create_topics_enable=True,
+    )
+    await leader.fill(1)
+    await reject_all(leader)
+    await until(leader, lambda it: "may not write" in it.problem)
+    await allow(leader, ANN, Operation.WRITE, "dlq.t")
+    await until(leader, lambda it: "has failed" in it.problem)
+    assert "dlq.t" not in leader.broker.cluster.image.topics
+    await allow(leader, ANN, Operation.CREATE, "dlq.t")
+    await until(leader, lambda it: not it.lag)
+    assert len(await letters(leader)) == 1

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from harness.compared_logs import compare_logs
 from harness.metadata_cluster import cluster_of
+from klamm.cluster.group_settings import AUTHOR_KEYS, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, GroupSettings
 from klamm.proto import command_pb2 as pb
 from klamm.proto import metadata_pb2
 from klamm.proto.errors import ErrorCode
@@ -242,3 +243,29 @@ def test_settings_that_only_tune_are_stored(key: str, value: str) -> None:
     cluster.create_topic("a", 1, 1)
     assert cluster.configure("a", **{key: value}).error_code == 0
     assert cluster.image.topic_overrides("a") == {key: value}
+
+
+def test_who_has_set_up_dead_letters_is_stored_and_cannot_be_forged() -> None:
+    cluster = cluster_of(1)
+
+    def authors_after(user: str, changes: dict[str, str | None], *, replace: bool = False) -> tuple[str, str]:
+        configs = [
+            {"name": name, "value": value, "operation": pb.ALTER_CONFIG_SET if value else pb.ALTER_CONFIG_DELETE}
+            for name, value in changes.items()
+        ]
+        group = {"resource_type": metadata_pb2.CONFIG_RESOURCE_GROUP, "resource_name": "g", "replace": replace}
+        cluster.run(principal=user, incremental_alter_configs={"resources": [group | {"configs": configs}]})
+        settings = GroupSettings.resolve(cluster.image.group_overrides("g"), {})
+        return (
+            settings.errors_deadletterqueue_topic_name_author.principal,
+            settings.errors_deadletterqueue_copy_record_enable_author.principal,
+        )
+
+    ann, bob, key = "User:CN=Ann Lee", "User:bob", AUTHOR_KEYS[DEAD_LETTER_TOPIC]
+    assert authors_after(ann, {DEAD_LETTER_TOPIC: "dlq.g"}) == (ann, "")
+    assert authors_after(bob, {DEAD_LETTER_COPY: "true", "share.delivery.count.limit": "3"}) == (ann, bob)
+    assert authors_after(bob, {key: None}) == authors_after(bob, {key: " User:admin"}) == (ann, bob)
+    assert authors_after(bob, {DEAD_LETTER_TOPIC: "dlq.g", key: None}) == (bob, bob)
+    assert authors_after(ann, {DEAD_LETTER_TOPIC: "dlq.g"}, replace=True) == (ann, "")
+    authors_after(ann, {DEAD_LETTER_TOPIC: None})
+    assert not cluster.image.group_overrides("g")
