@@ -25,6 +25,7 @@ from typing import Final, Literal, Self
 from ...transport.node_network import PATH_BYTES_MAX, TCP, NodeNetwork
 from . import security_files
 from .errors import ClusterStateError
+from .folder_trust import check_owner
 from .properties import properties_text
 
 Role = Literal["controller", "broker", "registry"]
@@ -293,7 +294,8 @@ def _socket_dir(folder: Path) -> Path:
 
 
 def check_folder(folder: Path) -> None:
-    """:raises ClusterStateError: the path cannot be used in the configuration of a broker"""
+    """:raises ClusterStateError: others can change the folder, or its path cannot be used in a broker's settings"""
+    check_owner(folder)
     if "," in str(folder.absolute()):
         raise ClusterStateError(
             f"{folder.absolute()}: the path must not contain a comma, because log.dirs is a comma-separated list"

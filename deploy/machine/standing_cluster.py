@@ -1,7 +1,7 @@
 """The cluster of `klamm up`. It keeps running after the command has ended, and later commands find it through its
 folder.
 
-    .klamm/cluster.json     ports, settings, and the process of each node (pid and start time)
+    .klamm/cluster.json     ports, settings, the process of each node (pid and start time), and the folder's id
     .klamm/security/...     certificates and logins of a secure cluster, see security_files.py
     .klamm/lock             locked while a klamm command changes something
     .klamm/control.log      errors of the control process of a test cluster, see control_process.py
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import subprocess
 import sys
 import time
@@ -27,9 +28,20 @@ from ...proto.operating_system import can_run_servers, lock_file
 from . import control_process
 from .cluster_processes import ClusterProcesses
 from .errors import ClusterStateError, NodeStateError, PortInUseError, check_operating_system
+from .folder_trust import check_owner, folder_id, links_out_of
 from .git_ignore import ignore_in_git
 from .launcher import LAUNCHER
-from .layout import BROKER, ClusterLayout, NodeSpec, lay_out, local_network, process_count
+from .layout import (
+    BROKER,
+    COMBINED,
+    CONTROLLER,
+    REGISTRY,
+    ClusterLayout,
+    NodeSpec,
+    lay_out,
+    local_network,
+    process_count,
+)
 from .local_status import local_status
 from .node_process import LOG_DIR_LOST, Command, NodeProcess, OnProgress, ProcessIdentity, ProcessState, node_command
 from .ports import PortReservation
@@ -38,6 +50,11 @@ from .readiness import await_cluster, await_unfenced
 
 STATE_VERSION: Final = 2
 LOCK_FILE: Final = "lock"
+_OWN_NAMES: Final = (
+    *("cluster.json*", control_process.LOG_FILE, "quorum-*", "security", "sockets", ".gitignore"),
+    *(f"{role}-[0-9]*" for role in (BROKER, CONTROLLER, COMBINED, REGISTRY)),
+)
+"""Patterns for the files and folders that a cluster writes to."""
 FIRST_BROKER_PORT: Final = 9192
 FIRST_CONTROLLER_PORT: Final = 9292
 FIRST_KAFKA_PORT: Final = 9092
@@ -112,9 +129,15 @@ class StandingCluster:
 
     @classmethod
     def create(cls, folder: Path, plan: ClusterPlan, *, command: Command = node_command) -> Self:
-        """Creates a new cluster in a folder that has none. Does not start it."""
+        """Creates a new cluster in a folder that has none. Does not start it.
+
+        :raises ClusterStateError: somebody else may have prepared the folder
+        """
         folder = folder.absolute()
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        check_owner(folder)
+        if links := links_out_of(folder, _OWN_NAMES):
+            raise ClusterStateError(f"{links[0]}, which the cluster would overwrite; remove it, or use another folder")
         ignore_in_git(folder, {LOCK_FILE})
         cluster = cls(plan.lay_out(folder), {}, command)
         cluster._save()
@@ -124,9 +147,10 @@ class StandingCluster:
     def load(cls, folder: Path, *, command: Command = node_command) -> Self:
         """Loads the cluster in this folder.
 
-        :raises ClusterStateError: there is none, or its state file cannot be read
+        :raises ClusterStateError: there is none, its state file cannot be read, or somebody else may have prepared it
         """
         check_operating_system()
+        check_owner(folder)
         path = state_path(folder)
         try:
             state = json.loads(path.read_text(encoding="utf-8"))
@@ -135,6 +159,7 @@ class StandingCluster:
                     f"{path} has version {state['version']}, but this version of klamm supports {STATE_VERSION}; use "
                     "the version that created it, or delete the cluster and its data with `klamm clean`"
                 )
+            _check_origin(folder, state)
             layout = lay_out(
                 folder.absolute(),
                 host=state["host"],
@@ -261,6 +286,7 @@ class StandingCluster:
     def _save(self) -> None:
         state = {
             "version": STATE_VERSION,
+            "folder_id": folder_id(self.layout.folder),
             "host": self.layout.nodes[0].host,
             "controller_ports": [spec.port for spec in self.layout.controllers],
             "broker_ports": [spec.port for spec in self.layout.brokers],
@@ -297,6 +323,21 @@ def load_test_cluster(folder: Path, folder_option: str = "") -> StandingCluster:
     return cluster
 
 
+def _check_origin(folder: Path, state: Any) -> None:
+    """Refuses a cluster that was made elsewhere, such as one that came with a project, unless it is an ordinary one."""
+    if state.get("folder_id") == folder_id(folder):
+        return
+    found = [f"{name}={value}" for key in ("broker_config", "controller_config") for name, value in state[key].items()]
+    found += [] if state["host"] == ClusterPlan().host else [f"host={state['host']}"]
+    if found := found + links_out_of(folder, _OWN_NAMES):
+        shown = "".join(f"\n  {line!r}" for line in found)
+        raise ClusterStateError(
+            f"the cluster in {folder} was made in another place, and its nodes would use these with your rights:{shown}"
+            f'\nIf you trust them, set "folder_id": "{folder_id(folder)}" in {state_path(folder)}. Otherwise delete '
+            "the cluster with `klamm clean`"
+        )
+
+
 def state_path(folder: Path) -> Path:
     """Returns the path of the state file."""
     return folder / "cluster.json"
@@ -326,12 +367,14 @@ def exists(folder: Path) -> bool:
 def lock(folder: Path) -> Iterator[None]:
     """Prevents other klamm commands from changing the cluster at the same time.
 
-    :raises ClusterStateError: another command is running, or the folder does not exist
+    :raises ClusterStateError: another command is running, or the folder does not exist or is not this user's alone
     """
     check_operating_system()
     if not folder.is_dir():
         raise no_cluster(folder)
-    with (folder / LOCK_FILE).open("a") as file:  # a file of this name that is somebody else's keeps its content
+    check_owner(folder)
+    # A file of this name that is somebody else's keeps its content, and a link creates none elsewhere.
+    with open(folder / LOCK_FILE, "a", opener=lambda path, flags: os.open(path, flags | os.O_NOFOLLOW, 0o600)) as file:
         try:
             lock_file(file.fileno())
         except BlockingIOError as error:

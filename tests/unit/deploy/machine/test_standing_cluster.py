@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import resource
 import shutil
 import socket
@@ -278,3 +279,51 @@ def test_no_cluster_is_made_in_the_data_folder_of_a_broker(tmp_path: Path) -> No
         with pytest.raises(ClusterStateError, match="is the data folder of a broker of Apache Kafka or Klamm"):
             LocalCluster(data_folder=folder)
     assert folder_state(tmp_path) == before
+
+
+@pytest.mark.parametrize("change", ["others may write", "another owner"])
+def test_a_folder_that_others_can_change_is_refused(
+    clusters: Clusters, change: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clusters.create()
+    if change == "others may write":
+        clusters.folder.chmod(0o1777)
+    else:
+        monkeypatch.setattr(os, "geteuid", lambda: clusters.folder.stat().st_uid + 1)
+    before = folder_state(clusters.folder)
+    for use in (clusters.create, clusters.load, lock(clusters.folder).__enter__):
+        with pytest.raises(ClusterStateError, match="belongs to another user, or others may write"):
+            use()
+    with pytest.raises(ClusterStateError, match="belongs to another user, or others may write"):
+        LocalCluster(data_folder=clusters.folder)
+    assert folder_state(clusters.folder) == before
+
+
+def test_settings_that_came_with_a_project_are_shown_and_not_used(clusters: Clusters, tmp_path: Path) -> None:
+    clusters.create()
+    state = json.loads(state_path(clusters.folder).read_text()) | {"broker_config": {"broker.rack": "${file:/a:b}"}}
+    state_path(clusters.folder).write_text(json.dumps(state))
+    assert clusters.load().layout.broker_config, "the user's own change"
+    clone = Path(shutil.copytree(clusters.folder, tmp_path / "clone"))
+    with pytest.raises(ClusterStateError, match=r"broker\.rack=\$\{file:/a:b\}") as refused:
+        StandingCluster.load(clone)
+    (advised,) = re.findall(r'"folder_id": "[^"]+"', str(refused.value))
+    state_path(clone).write_text(json.dumps(state | json.loads(f"{{{advised}}}")))
+    assert StandingCluster.load(clone).layout.broker_config
+
+
+@pytest.mark.parametrize("name", ["control.log", "cluster.json.new", "broker-1", "broker-1/log.txt"])
+def test_links_that_came_with_a_project_are_not_followed(clusters: Clusters, tmp_path: Path, name: str) -> None:
+    clusters.create()
+    clone = Path(shutil.copytree(clusters.folder, tmp_path / "clone"))
+    (clone / name).parent.mkdir(exist_ok=True)
+    (clone / name).symlink_to(tmp_path / "private")
+    (clone / "lock").symlink_to(tmp_path / "private")
+    with pytest.raises(ClusterStateError, match=f"{name} is a link"):
+        StandingCluster.load(clone)
+    state_path(clone).unlink()
+    with pytest.raises(ClusterStateError, match=f"{name} is a link"):
+        StandingCluster.create(clone, ClusterPlan())
+    with pytest.raises(OSError, match="symbolic link"), lock(clone):
+        pass
+    assert not (tmp_path / "private").exists()
