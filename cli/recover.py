@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from ..deploy.machine.errors import DeployError, check_operating_system
-from ..deploy.machine.layout import CONFIG_FILE
+from ..deploy.machine.layout import CONFIG_FILE, REGISTRY, check_folder
 from ..deploy.machine.security_files import first_user_options
 from ..deploy.machine.standing_cluster import StandingCluster, exists, lock, no_cluster
 from .folder import FOLDER, Folder
@@ -45,7 +45,7 @@ def recover(
     docs/operations/troubleshooting.md.
     """
     check_operating_system()
-    files = config or sorted(folder.glob(f"*/{CONFIG_FILE}"))
+    files = config or _node_files(folder)
     if not files:
         raise DeployError(f"{no_cluster(folder)}, or name the file of a node on this machine with --config")
     options = [
@@ -63,3 +63,9 @@ def recover(
         done = subprocess.run([sys.executable, "-P", "-m", "klamm.deploy.node.recover", *options], check=False)
     if done.returncode:
         raise typer.Exit(2 if done.returncode == 2 else 1)
+
+
+def _node_files(folder: Path) -> list[Path]:
+    """The files of the brokers and controllers of a local cluster. A schema registry has a file of the same name."""
+    check_folder(folder)
+    return sorted(file for file in folder.glob(f"*/{CONFIG_FILE}") if not file.parent.name.startswith(f"{REGISTRY}-"))

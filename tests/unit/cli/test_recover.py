@@ -1,0 +1,21 @@
+"""Which files `klamm recover` takes from the folder of a local cluster."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+from unittest.mock import MagicMock
+
+import pytest
+from harness.klamm_command import run_klamm
+
+
+def test_the_file_of_a_schema_registry_is_not_that_of_a_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    files = [tmp_path / name / "node.properties" for name in ("broker-1", "controller-1", "node-2", "registry-1")]
+    for file in files:
+        file.parent.mkdir()
+        file.touch()
+    run = MagicMock(return_value=MagicMock(returncode=0))
+    monkeypatch.setattr(subprocess, "run", run)
+    assert run_klamm("recover", "--folder", str(tmp_path), is_known=True).returncode == 0
+    assert run.call_args.args[0][4:] == [f"--config={file}" for file in files[:3]]
