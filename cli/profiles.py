@@ -11,7 +11,7 @@ import typer
 
 from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, check_security
 from ..deploy.machine.errors import DeployError
-from ..schemas.registry_client import parse_urls
+from ..schemas.registry_client import is_private, parse_urls
 from .arguments import reading_option
 from .commands import command_group
 from .profile_files import (
@@ -64,7 +64,7 @@ def create(
     """
     from ..client.config import parse_bootstrap_servers  # here, because the help does not need the client
 
-    parse_bootstrap_servers(servers)
+    addresses = parse_bootstrap_servers(servers)
     if user is None and (password_file or mechanism):
         raise typer.BadParameter("a password needs a user; use --user")
     files = {"ssl_cafile": ca_file, "ssl_certfile": certificate_file, "ssl_keyfile": key_file}
@@ -81,6 +81,9 @@ def create(
             settings[REGISTRY_KEY] = ",".join(parse_urls(registry))
     created = create_profile(name, servers, settings)
     say(f"Created profile {name} in {created.path}. Try it: klamm status --profile {name}")
+    is_readable = settings["security_protocol"] == "SASL_PLAINTEXT" and settings.get("sasl_mechanism") == "PLAIN"
+    if is_readable and not all(is_private(f"//{address}") for address in addresses):
+        say("klamm: with PLAIN and without --tls, anyone on the network can read your password", sys.stderr)
 
 
 @commands.command("list")

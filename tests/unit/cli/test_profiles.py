@@ -195,3 +195,17 @@ def test_a_mistake_is_explained_and_changes_nothing(command: str, message: str, 
     code, said = klamm(command, "secret\n")
     assert code and message in said and not connections
     assert [path.name for path in Path("profiles").iterdir()] == ["production.properties"]
+
+
+@pytest.mark.parametrize(
+    ("options", "warns"),
+    [
+        (f"{HERE},{PRODUCTION} --mechanism plain", True),
+        (f"{PRODUCTION} --mechanism PLAIN --tls", False),
+        (f"{HERE},localhost:1,[::1]:2 --mechanism PLAIN", False),
+        (PRODUCTION, False),
+    ],
+)
+def test_a_password_that_would_cross_the_network_unencrypted_gets_a_warning(options: str, warns: bool) -> None:
+    code, said = klamm(f"profile create other --user ann --bootstrap-servers {options}", "secret\n")
+    assert (code, "can read your password" in said) == (0, warns)
