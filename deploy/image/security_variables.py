@@ -42,6 +42,7 @@ _OLDER_NAMES: Final = {
 }
 _BITNAMI_FOLDERS: Final = ("/bitnami/kafka/config", "/opt/bitnami/kafka/config")
 _BITNAMI_PASSWORD: Final = "bitnami"
+_ALLOW_DEFAULT: Final = "KLAMM_ALLOW_DEFAULT_PASSWORDS"
 _KNOWN_TO_OLD_IMAGES: Final = frozenset({"INTERNAL", "CLIENT", "EXTERNAL"})
 """Bitnami's images for ZooKeeper gave their defaults only to these listeners. The later ones give them to all."""
 _MECHANISMS: Final = "sasl.enabled.mechanisms"
@@ -200,6 +201,12 @@ class _Bitnami:
         user, passwords = self._variable(names_variable) or default_name, self._variable(passwords_variable)
         if not passwords:
             if not self._has_default_password:
+                return {}
+            if self._environment.get(_ALLOW_DEFAULT, "").strip().lower() not in ("true", "yes", "1"):
+                self._remarks.append(
+                    f"KAFKA_{passwords_variable} is not set, so it gives {user} no login; set it, or set "
+                    f"{_ALLOW_DEFAULT}=true for Bitnami's default password, which everybody knows"
+                )
                 return {}
             passwords = _BITNAMI_PASSWORD
             self._remarks.append(

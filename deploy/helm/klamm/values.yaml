@@ -14,10 +14,14 @@ imagePullSecrets: []
 # The name of the cluster. Nodes refuse messages from another one.
 clusterId: klamm
 
-# Settings of the nodes, by the names in docs/reference/configuration.md.
+# Settings of the nodes, by the names in docs/reference/configuration.md. They go into a ConfigMap, so passwords and
+# private keys are refused. Keep those in `extraSecretName`, and refer to its files as the last three lines do.
 settings: {}
 #  num.partitions: 6
 #  log.retention.ms: 86400000
+#  config.providers: secret
+#  config.providers.secret.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
+#  ssl.keystore.password: ${secret:/etc/kafka/secrets:keystore-password}
 
 storage:
   size: 20Gi

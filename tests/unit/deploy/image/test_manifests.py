@@ -115,3 +115,21 @@ def test_values_replace_what_the_chart_would_do() -> None:
     assert [each.get("subPathExpr") or each["subPath"] for each in mounts] == ["$(POD_NAME).pem", "ca.pem"]
     assert "initContainers" not in pod_of(manifests)
     assert "9404" not in str(the_one(manifests, "NetworkPolicy"))
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("ssl.keystore.password", "{}"),
+        ("listener.name.external.ssl.keystore.key", "{}"),
+        ("listener.name.kafka.plain.sasl.jaas.config", 'PlainLoginModule required user_ann="{}";'),
+        ("sasl.jaas.config", "ScramLoginModule required username=a password = '{}';"),
+    ],
+)
+def test_the_chart_writes_no_secret_into_a_config_map(name: str, value: str) -> None:
+    with pytest.raises(ValueError, match="extraSecretName") as refused:
+        chart_manifests(settings={name: value.format("marker")})
+    assert "marker" not in str(refused.value)
+    provided = value.format("${secret:/etc/kafka/secrets:name}")
+    manifests = chart_manifests(settings={name: provided, "num.partitions": 3})
+    assert f"{name}={provided}" in config_map(manifests, "events-settings")["events-0"].splitlines()

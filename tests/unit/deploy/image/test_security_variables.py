@@ -30,6 +30,7 @@ ONE_OF_THREE = {
     "KAFKA_LISTENERS": "INTERNAL://:19092,CLIENTS://:9092,CONTROLLER://:9093",
     "KAFKA_INTER_BROKER_LISTENER_NAME": "INTERNAL",
 }
+ALLOW_DEFAULTS = {"KLAMM_ALLOW_DEFAULT_PASSWORDS": "true"}
 ADMIN = f'{PLAIN_MODULE} required username="admin" password="one" user_admin="one" user_ann="two";'
 
 
@@ -234,8 +235,21 @@ def test_bitnamis_users_are_for_plain_and_scram() -> None:
         node_settings(variables | {"KAFKA_CLIENT_USERS": "ann"})
 
 
+def test_bitnamis_known_password_needs_a_switch() -> None:
+    variables = ONE_OF_THREE | {"KAFKA_CFG_LISTENERS": ONE_OF_THREE["KAFKA_LISTENERS"]}
+    for_clients = variables | protocols("PLAINTEXT")
+    settings = node_settings(for_clients)
+    assert not settings.first_users and users(node(for_clients).broker) == {"CLIENTS": {}}
+    assert any("KLAMM_ALLOW_DEFAULT_PASSWORDS=true" in remark for remark in settings.remarks)
+    for_nodes = variables | protocols("SASL_PLAINTEXT", controller="SASL_PLAINTEXT")
+    assert "bitnami" not in node_settings(for_nodes).text
+    with pytest.raises(KafkaConfigurationError, match="nodes need a password"):
+        node(for_nodes)
+    assert tokens(node(for_nodes | ALLOW_DEFAULTS).broker)[NodeRole.BROKER] == login_token("user", "bitnami")
+
+
 def test_bitnamis_default_password_is_not_for_files_of_other_images() -> None:
-    variables = ONE_OF_THREE | protocols("PLAINTEXT") | {"KAFKA_TLS_TYPE": "JKS"}
+    variables = ONE_OF_THREE | protocols("PLAINTEXT") | ALLOW_DEFAULTS | {"KAFKA_TLS_TYPE": "JKS"}
     assert not node_settings(variables).first_users
     leftovers = {"KAFKA_PROCESS_ROLES": "broker,controller", "KAFKA_CLIENT_PASSWORDS": "p"}
     assert not node_settings(variables | leftovers).first_users
@@ -258,6 +272,7 @@ def test_bitnamis_stores_are_found_and_clients_need_a_certificate(kind: str, key
 
 def test_where_bitnamis_images_differ_the_stricter_one_counts() -> None:
     of_zookeeper = {"KAFKA_CFG_ZOOKEEPER_CONNECT": "zoo:2181", "KAFKA_CFG_LISTENERS": "SASL_SSL://:9092"}
+    of_zookeeper |= ALLOW_DEFAULTS
     settings = node_settings(of_zookeeper)
     assert not settings.first_users and "bitnami" not in settings.text
     assert parse_properties(settings.text)["ssl.client.auth"] == "required"
