@@ -1,5 +1,8 @@
 # Publishes a tag such as v1.2.3. CONTRIBUTING.md, "Release", says what must be set up once.
 # Nothing is published before everything is tested and built.
+#
+# Any job of a run can add or replace artifacts, and those that test run packages that are not locked. So the jobs that
+# build install only locked packages, and give out a digest of their files. Other jobs cannot change a job's outputs.
 name: Release
 
 on:
@@ -8,6 +11,10 @@ on:
 
 permissions:
   contents: read
+
+env:
+  # Prints one digest for the names and contents of the files in the current folder.
+  DIGEST: export LC_ALL=C; shasum -a 256 -- * | shasum -a 256 | cut -c 1-64
 
 concurrency:
   group: release
@@ -36,8 +43,8 @@ jobs:
   build-sdist:
     needs: check
     runs-on: ubuntu-24.04
-    env:
-      VERSION: ${{ needs.check.outputs.version }}
+    outputs:
+      digest: ${{ steps.digest.outputs.digest }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -46,13 +53,13 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.13"
-      - name: Build and try the sdist and the pure wheel
+      - name: Build the sdist and the pure wheel
         run: |
-          python -m pip install build twine
-          python -m build
+          python -m pip install --require-hashes -r deploy/release/tool-requirements.txt
+          python -m build --no-isolation
           twine check --strict dist/*
-          python -m pip install "dist/klamm-$VERSION-py3-none-any.whl"
-          python -I tests/packaging/builds/check_install.py pure
+      - id: digest
+        run: echo "digest=$(cd dist && sh -c "$DIGEST")" >> "$GITHUB_OUTPUT"
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: package-source
@@ -62,24 +69,78 @@ jobs:
     needs: build-sdist
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15-intel, macos-15]
+        include:
+          - { system: linux-amd64, runner: ubuntu-24.04 }
+          - { system: linux-arm64, runner: ubuntu-24.04-arm }
+          - { system: macos-amd64, runner: macos-15-intel }
+          - { system: macos-arm64, runner: macos-15 }
     runs-on: ${{ matrix.runner }}
+    outputs:
+      linux-amd64: ${{ steps.digest.outputs.linux-amd64 }}
+      linux-arm64: ${{ steps.digest.outputs.linux-arm64 }}
+      macos-amd64: ${{ steps.digest.outputs.macos-amd64 }}
+      macos-arm64: ${{ steps.digest.outputs.macos-arm64 }}
+    env:
+      SYSTEM: ${{ matrix.system }}
     steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: package-source
           path: dist
+      - env:
+          EXPECTED: ${{ needs.build-sdist.outputs.digest }}
+        run: test "$(cd dist && sh -c "$DIGEST")" = "$EXPECTED"
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.13"
-      - name: Compile and try the wheels, as pyproject.toml says
+      - name: Compile the wheels, as pyproject.toml says
+        env:
+          CIBW_BEFORE_BUILD: python -m pip install --require-hashes -r {package}/deploy/image/compile-requirements.txt
+          CIBW_BUILD_FRONTEND: "pip; args: --no-build-isolation"
+          CIBW_TEST_SKIP: "*" # see try-wheels
         run: |
-          python -m pip install "cibuildwheel~=4.2"
+          python -m pip install --require-hashes -r deploy/release/tool-requirements.txt
           python -m cibuildwheel --output-dir wheels dist/*.tar.gz
+      - id: digest
+        run: echo "$SYSTEM=$(cd wheels && sh -c "$DIGEST")" >> "$GITHUB_OUTPUT"
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
-          name: package-${{ matrix.runner }}
+          name: package-${{ matrix.system }}
           path: wheels/
+
+  # A job of its own, because it installs the newest dependencies, as users do.
+  try-wheels:
+    needs: build-wheels
+    strategy:
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14"]
+        wheel:
+          - { system: linux-amd64, runner: ubuntu-24.04, build: compiled }
+          - { system: linux-arm64, runner: ubuntu-24.04-arm, build: compiled }
+          - { system: macos-amd64, runner: macos-15-intel, build: compiled }
+          - { system: macos-arm64, runner: macos-15, build: compiled }
+          - { system: source, runner: ubuntu-24.04, build: pure }
+    runs-on: ${{ matrix.wheel.runner }}
+    env:
+      BUILD: ${{ matrix.wheel.build }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: package-${{ matrix.wheel.system }}
+          path: wheels
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: ${{ matrix.python }}
+      - run: |
+          python -m pip download --no-index --no-deps --only-binary klamm --find-links wheels --dest chosen klamm
+          python -m pip install --prefer-binary chosen/*.whl
+          python -I tests/packaging/builds/check_install.py "$BUILD"
 
   # Each processor has a runner of its own: under emulation, the compiler is too slow.
   build-image:
@@ -90,6 +151,9 @@ jobs:
           - { arch: amd64, runner: ubuntu-24.04 }
           - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
+    outputs:
+      amd64: ${{ steps.digest.outputs.amd64 }}
+      arm64: ${{ steps.digest.outputs.arm64 }}
     env:
       ARCH: ${{ matrix.arch }}
       VERSION: ${{ needs.check.outputs.version }}
@@ -104,15 +168,19 @@ jobs:
           docker run --detach --name node "klamm:$ARCH"
           docker exec node klamm status --wait
           test "$(docker exec node klamm --version)" = "klamm $VERSION (compiled)"
-          docker save --output "$ARCH.tar" "klamm:$ARCH"
+          mkdir image && docker save --output image/image.tar "klamm:$ARCH"
+      - id: digest
+        run: echo "$ARCH=$(cd image && sh -c "$DIGEST")" >> "$GITHUB_OUTPUT"
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: image-${{ matrix.arch }}
-          path: ${{ matrix.arch }}.tar
+          path: image/
 
   build-chart:
     needs: check
     runs-on: ubuntu-24.04
+    outputs:
+      digest: ${{ steps.digest.outputs.digest }}
     env:
       IMAGE: ${{ needs.check.outputs.image }}
       VERSION: ${{ needs.check.outputs.version }}
@@ -125,6 +193,8 @@ jobs:
           sed -i "s|^  repository: klamm$|  repository: $IMAGE|" deploy/helm/klamm/values.yaml
           helm package deploy/helm/klamm --version "$VERSION" --app-version "$VERSION" --destination chart
           helm template events chart/*.tgz | grep -F "image: $IMAGE:$VERSION"
+      - id: digest
+        run: echo "digest=$(cd chart && sh -c "$DIGEST")" >> "$GITHUB_OUTPUT"
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: chart
@@ -133,6 +203,8 @@ jobs:
   build-site:
     needs: check
     runs-on: ubuntu-24.04
+    outputs:
+      digest: ${{ steps.digest.outputs.digest }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -141,10 +213,19 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.13"
-      - run: make docs
-      - uses: actions/upload-pages-artifact@v5
+      - name: Build the site
+        run: |
+          python -m venv .venv
+          .venv/bin/pip install --require-hashes -r deploy/image/build-requirements.txt
+          .venv/bin/pip install --require-hashes --no-build-isolation -r deploy/release/site-requirements.txt
+          .venv/bin/pip install --no-index --no-build-isolation --editable .
+          make --assume-old=.venv/.docs docs
+      - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
           path: build/site
+      - run: mkdir packed && cp "$RUNNER_TEMP/artifact.tar" packed # what that action has uploaded
+      - id: digest
+        run: echo "digest=$(cd packed && sh -c "$DIGEST")" >> "$GITHUB_OUTPUT"
 
   audit:
     needs: check
@@ -161,7 +242,7 @@ jobs:
       - run: make dev && .venv/bin/python tests/packaging/dependencies/audit.py
 
   publish-package:
-    needs: [tests, audit, build-sdist, build-wheels, build-image, build-chart, build-site]
+    needs: [tests, audit, build-sdist, build-wheels, try-wheels, build-image, build-chart, build-site]
     runs-on: ubuntu-24.04
     environment: pypi
     permissions:
@@ -169,13 +250,44 @@ jobs:
     steps:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          pattern: package-*
-          merge-multiple: true
+          name: package-source
           path: dist
+      - env:
+          EXPECTED: ${{ needs.build-sdist.outputs.digest }}
+        run: test "$(cd dist && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: package-linux-amd64
+          path: wheels/linux-amd64
+      - env:
+          EXPECTED: ${{ needs.build-wheels.outputs.linux-amd64 }}
+        run: test "$(cd wheels/linux-amd64 && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: package-linux-arm64
+          path: wheels/linux-arm64
+      - env:
+          EXPECTED: ${{ needs.build-wheels.outputs.linux-arm64 }}
+        run: test "$(cd wheels/linux-arm64 && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: package-macos-amd64
+          path: wheels/macos-amd64
+      - env:
+          EXPECTED: ${{ needs.build-wheels.outputs.macos-amd64 }}
+        run: test "$(cd wheels/macos-amd64 && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: package-macos-arm64
+          path: wheels/macos-arm64
+      - env:
+          EXPECTED: ${{ needs.build-wheels.outputs.macos-arm64 }}
+        run: test "$(cd wheels/macos-arm64 && sh -c "$DIGEST")" = "$EXPECTED"
+      - run: mv wheels/*/* dist
       - uses: pypa/gh-action-pypi-publish@dc37677b2e1c63e2034f94d8a5b11f265b73ba33 # v1.14.2
 
   publish-image-and-chart:
-    needs: [check, publish-package]
+    needs: [check, build-image, build-chart, publish-package]
     runs-on: ubuntu-24.04
     permissions:
       packages: write
@@ -186,8 +298,25 @@ jobs:
     steps:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          pattern: "{image-*,chart}"
-          merge-multiple: true
+          name: image-amd64
+          path: amd64
+      - env:
+          EXPECTED: ${{ needs.build-image.outputs.amd64 }}
+        run: test "$(cd amd64 && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: image-arm64
+          path: arm64
+      - env:
+          EXPECTED: ${{ needs.build-image.outputs.arm64 }}
+        run: test "$(cd arm64 && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: chart
+          path: chart
+      - env:
+          EXPECTED: ${{ needs.build-chart.outputs.digest }}
+        run: test "$(cd chart && sh -c "$DIGEST")" = "$EXPECTED"
       - name: Log in
         env:
           TOKEN: ${{ github.token }}
@@ -197,22 +326,29 @@ jobs:
       - name: Push
         run: |
           for arch in amd64 arm64; do
-            docker load --input "$arch.tar"
+            docker load --input "$arch/image.tar"
             docker tag "klamm:$arch" "$IMAGE:$VERSION-$arch"
             docker push "$IMAGE:$VERSION-$arch"
           done
           docker buildx imagetools create --tag "$IMAGE:$VERSION" --tag "$IMAGE:latest" "$IMAGE:$VERSION"-{amd64,arm64}
-          helm push "klamm-$VERSION.tgz" "$CHART"
+          helm push "chart/klamm-$VERSION.tgz" "$CHART"
 
   publish-site:
-    needs: publish-package
+    needs: [build-site, publish-package]
     runs-on: ubuntu-24.04
     environment: github-pages
     permissions:
       pages: write
       id-token: write
     steps:
-      - uses: actions/deploy-pages@v5
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: github-pages
+          path: packed
+      - env:
+          EXPECTED: ${{ needs.build-site.outputs.digest }}
+        run: test "$(cd packed && sh -c "$DIGEST")" = "$EXPECTED"
+      - uses: actions/deploy-pages@cd2ce8fcbc39b97be8ca5fce6e763baed58fa128 # v5.0.0
 
   publish-notes:
     needs: [publish-image-and-chart, publish-site]

@@ -1,4 +1,4 @@
-"""Updates the versions and hashes of the container image's packages, so that they fit pyproject.toml."""
+"""Updates the versions and hashes of the image's packages and the release's tools, so that they fit pyproject.toml."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[3]
+RELEASE_TOOLS: Final = ("build>=1.4", "cibuildwheel~=4.2", "twine")
 # Without a header and annotations, a lock does not name the index that this machine uses.
 _OPTIONS: Final = "--quiet --universal --python-version 3.11 --generate-hashes --no-header --no-annotate"
 
@@ -22,14 +23,17 @@ def main() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     extras, to_build = settings["project"]["optional-dependencies"], settings["build-system"]["requires"]
     setup_constant = runpy.run_path(str(ROOT / "tests" / "harness" / "repository.py"))["setup_constant"]
+    to_run = settings["project"]["dependencies"]
     locks = {
-        "requirements.txt": [*settings["project"]["dependencies"], *extras["console"], *extras["registry"]],
-        "build-requirements.txt": to_build,
-        "compile-requirements.txt": [*to_build, *setup_constant("BUILD_REQUIREMENTS")],
+        "image/requirements.txt": [*to_run, *extras["console"], *extras["registry"]],
+        "image/build-requirements.txt": to_build,
+        "image/compile-requirements.txt": [*to_build, *setup_constant("BUILD_REQUIREMENTS")],
+        "release/tool-requirements.txt": [*to_build, *RELEASE_TOOLS],
+        "release/site-requirements.txt": [*to_run, *extras["docs"]],
     }
     for name, requirements in locks.items():
         command = [Path(sys.executable).with_name("uv"), "pip", "compile", *_OPTIONS.split(), *upgrade, "-"]
-        output = ROOT / "deploy" / "image" / name
+        output = ROOT / "deploy" / name
         subprocess.run([*command, "--output-file", output], input="\n".join(requirements), text=True, check=True)
 
 

@@ -1,0 +1,70 @@
+"""A release publishes only what its own build jobs have made, with tools that are locked."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from harness.repository import ROOT
+
+WORKFLOWS = ROOT / ".github" / "workflows"
+RELEASE = yaml.safe_load((WORKFLOWS / "release.yml").read_text())
+ONLY_TEST = {"tests", "audit", "try-wheels"}
+"""These may run any package, because nothing that they make is published."""
+TRUSTED = {name: job for name, job in RELEASE["jobs"].items() if name not in ONLY_TEST}
+
+
+def test_every_action_is_pinned_to_a_commit() -> None:
+    used = [each for file in WORKFLOWS.iterdir() for each in re.findall(r"uses: (\S+)", file.read_text())]
+    assert used and [each for each in used if not re.fullmatch(r"\./\S+|\S+@[0-9a-f]{40}", each)] == []
+
+
+def test_jobs_that_only_test_have_no_outputs_and_no_rights() -> None:
+    assert RELEASE["permissions"] == {"contents": "read"}
+    for name in ONLY_TEST:
+        assert RELEASE["jobs"][name].keys().isdisjoint({"outputs", "permissions", "environment", "secrets"})
+
+
+@pytest.mark.parametrize("job", TRUSTED.values(), ids=TRUSTED)
+def test_a_release_takes_only_artifacts_that_it_names_and_compares(job: dict[str, Any]) -> None:
+    steps = job["steps"]
+    for place, step in enumerate(steps):
+        if "download-artifact" in step.get("uses", ""):
+            assert step["with"].keys() == {"name", "path"}
+            check = steps[place + 1]
+            assert check["run"] == f'test "$(cd {step["with"]["path"]} && sh -c "$DIGEST")" = "$EXPECTED"'
+            [(maker, output)] = re.findall(r"needs\.(\S+)\.outputs\.(\S+)", check["env"]["EXPECTED"])
+            assert maker in job["needs"] and output in TRUSTED[maker]["outputs"]
+
+
+@pytest.mark.parametrize("job", TRUSTED.values(), ids=TRUSTED)
+def test_a_release_is_built_with_locked_tools(job: dict[str, Any]) -> None:
+    texts = [text for step in job["steps"] for text in (step.get("run", ""), *step.get("env", {}).values())]
+    needs = {
+        r"\binstall\b": r"pip install (--require-hashes|--no-index --no-build-isolation) ",
+        r"-m build\b": "--no-isolation",
+        r"\bmake ": "--assume-old",
+    }
+    for line in "\n".join(texts).splitlines():
+        assert all(re.search(needed, line) for command, needed in needs.items() if re.search(command, line)), line
+    if any("cibuildwheel" in text for text in texts):
+        assert {"pip; args: --no-build-isolation", "*"} <= set(texts)
+
+
+@pytest.mark.skipif(shutil.which("shasum") is None, reason="there is no shasum")
+def test_the_digest_notices_a_changed_a_renamed_and_an_added_file(tmp_path: Path) -> None:
+    def digest() -> str:
+        return subprocess.check_output(["sh", "-c", RELEASE["env"]["DIGEST"]], cwd=tmp_path, text=True).strip()
+
+    (tmp_path / "a").write_text("1")
+    seen = [digest()]
+    assert re.fullmatch("[0-9a-f]{64}", seen[0]) and digest() == seen[0]
+    for change in ("echo 2 > a", "mv a b", "touch c"):
+        subprocess.run(["sh", "-c", change], cwd=tmp_path, check=True)
+        seen.append(digest())
+    assert len(set(seen)) == 4
