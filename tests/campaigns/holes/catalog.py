@@ -25,6 +25,9 @@ _SASL_LOGIN: Final = "broker/kafka/sasl_login.py"
 _PARTITIONS: Final = "broker/access/partitions.py"
 _NODES: Final = "transport/node_identity.py"
 _NODE_CONFIG: Final = "cluster/settings/node_config.py"
+_SETTINGS_ACCESS: Final = "cluster/security/settings_access.py"
+_DEAD_LETTERS: Final = "broker/shares/dead_letter_writer.py"
+_STANDING: Final = "deploy/machine/standing_cluster.py"
 _DESCRIBE_FOR_ALL: Final = (
     "broker/security/authorizer.py",
     "(client.is_local_operator and operation is Operation.DESCRIBE)",
@@ -345,6 +348,57 @@ OF_KLAMM: Final = (
     ),
     Hole("test_web_sites_are_kept_out", "registry/middleware.py", "if not has_login:", "if False:"),
     Hole("test_another_site_cannot_log_a_browser_in", "console/app.py", "if _is_cross_origin(request):", "if False:"),
+    Hole("test_settings_that_decide_who_logs_in_need_alter", _SETTINGS_ACCESS, "(*names, *replaced)", "replaced"),
+    Hole(
+        "test_replacing_all_settings_needs_alter_if_that_removes_logins",
+        _SETTINGS_ACCESS,
+        "(*names, *replaced)",
+        "names",
+    ),
+    Hole(
+        "test_the_level_of_the_audit_trail_needs_alter", _SETTINGS_ACCESS, "audit_trail.logger.name in names", "False"
+    ),
+    Hole(
+        "test_a_copy_needs_read_on_its_source_for_both_users_who_asked_for_it",
+        _DEAD_LETTERS,
+        "may_copy = all(",
+        "may_copy = any(",
+    ),
+    Hole(
+        "test_who_has_set_up_dead_letters_is_stored_and_cannot_be_forged",
+        "controller/decisions/configs.py",
+        "wanted.pop(author_key, None)",
+        "pass",
+    ),
+    Hole(
+        "test_letters_wait_while_the_user_who_named_their_topic_may_not_write_or_create_it",
+        _DEAD_LETTERS,
+        "command.principal, command.client_host = author",
+        "pass",
+    ),
+    without_check(
+        "test_a_folder_that_others_can_change_is_refused",
+        "deploy/machine/folder_trust.py",
+        "found.st_uid != os.geteuid() or is_shared",
+    ),
+    Hole(
+        "test_settings_that_came_with_a_project_are_shown_and_not_used",
+        _STANDING,
+        'state.get("folder_id") == folder_id(folder)',
+        "True",
+    ),
+    Hole(
+        "test_links_that_came_with_a_project_are_not_followed",
+        _STANDING,
+        "found + links_out_of(folder, _OWN_NAMES)",
+        "found",
+    ),
+    Hole(
+        "test_bitnamis_known_password_needs_a_switch",
+        "deploy/image/security_variables.py",
+        '.get(_ALLOW_DEFAULT, "")',
+        '.get(_ALLOW_DEFAULT, "true")',
+    ),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

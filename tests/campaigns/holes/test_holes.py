@@ -34,7 +34,8 @@ def test_each_hole_has_its_test(first_cell: str, count: int) -> None:
     rows = re.findall(rf"^\| {first_cell} \|.*$", page, re.MULTILINE)
     assert len(rows) == count
     files = (ROOT / "tests").rglob("test_*.py")
-    tests = {name for file in files for name in re.findall(r"^def (test_\w+)", file.read_text("utf-8"), re.MULTILINE)}
+    defined = re.compile(r"^(?:async )?def (test_\w+)", re.MULTILINE)
+    tests = {name for file in files for name in defined.findall(file.read_text("utf-8"))}
     for row in rows:
         named = set(re.findall(r"`(test_\w+)`", row))
         assert named, row
