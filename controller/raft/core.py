@@ -111,7 +111,7 @@ class RaftCore:
         """LEADER only once everything committed before this term is applied."""
         if not self._library.is_voter:
             return RaftRole.NON_VOTER
-        state = self._library._SyncObj__raftState
+        state = self._library.raft_state
         if state == LEADER:
             return RaftRole.LEADER if self._announced_term == self.term else RaftRole.CANDIDATE
         return RaftRole.CANDIDATE if state == CANDIDATE else RaftRole.FOLLOWER
@@ -119,12 +119,12 @@ class RaftCore:
     @property
     def term(self) -> int:
         """The current term."""
-        return int(self._library._SyncObj__raftCurrentTerm)
+        return int(self._library.current_term)
 
     @property
     def leader_id(self) -> NodeId | None:
         """The leader, as far as this node knows."""
-        leader = self._library._SyncObj__raftLeader
+        leader = self._library.leader_node
         if leader is None or (leader.id == self._node_id and self.role is not RaftRole.LEADER):
             return None
         return NodeId(leader.id)
@@ -137,7 +137,7 @@ class RaftCore:
     @property
     def commit_index(self) -> int:
         """Index of the last entry known to be committed."""
-        return int(self._library._SyncObj__raftCommitIndex)
+        return int(self._library.commit_index)
 
     @property
     def last_index(self) -> int:
@@ -147,7 +147,7 @@ class RaftCore:
     @property
     def last_applied(self) -> int:
         """Index of the last entry that the state machine has seen."""
-        return int(self._library._SyncObj__raftLastApplied)
+        return int(self._library.last_applied)
 
     @property
     def quorum_id(self) -> str:
@@ -170,7 +170,7 @@ class RaftCore:
             return None
         if node_id == self._node_id:
             return 0
-        match_index = self._library._SyncObj__raftMatchIndex
+        match_index = self._library.match_indexes
         return next((self.last_index - index for node, index in match_index.items() if node.id == node_id), None)
 
     def times_of(self, node_id: NodeId, *, is_observer: bool) -> FollowerTimes | None:
@@ -468,7 +468,7 @@ class RaftCore:
             result = self._state_machine.apply(data[1:], index, term)
         self._entries_since_snapshot += 1
         self._bytes_since_snapshot += len(data)
-        if term == self.term and index == self._library._SyncObj__noopIDx and self._leads():
+        if term == self.term and index == self._library.no_op_index and self._leads():
             self._announced_term = term
         completion = self._pending.pop(index, None)
         if completion is not None:
@@ -488,7 +488,7 @@ class RaftCore:
         self._fail_pending()
 
     def _leads(self) -> bool:
-        return bool(self._library._SyncObj__raftState == LEADER)
+        return bool(self._library.raft_state == LEADER)
 
     def _note_role(self) -> None:
         if self.role is not self._reported_role:

@@ -1,7 +1,7 @@
 """The layer between pysyncobj's Raft and the rest: a mixin whose methods replace private ones of the library.
 
-`node.py` puts it before `SyncObj` in the bases of the class it runs, so `_SyncObj__x` here is what the library
-calls as `self.__x`. The library keeps elections, replication and the commit rule. Each override closes one of
+`node.py` puts it before `SyncObj` in the bases of the class it runs, and library_names.py says which method replaces
+which. The library keeps elections, replication and the commit rule. Each override closes one of
 the holes that tests/unit/controller/raft/test_holes.py demonstrates. The mixin imports nothing from the library.
 
 Incoming messages enter through `receive` (messages.py); outgoing ones wait in `outbox` until the journal is synced.
@@ -74,31 +74,31 @@ class HardenedRaft(RaftMessages):
         super().__init__(  # type: ignore[call-arg]
             selfNode=make_node(self._self_id), otherNodes=other_nodes, **library_arguments
         )
-        self._poller = _NoPoller()
-        self._SyncObj__connectedNodes.update(self._nodes.values())  # the transport knows who can be reached
+        self._socket_poller = _NoPoller()
+        self._connected_nodes.update(self._nodes.values())  # the transport knows who can be reached
 
     def load(self, snapshots: SnapshotStore) -> None:
         """Loads the snapshot and the journal. Entries of the journal are applied once they are known to be committed.
 
         :raises DataFolderError: snapshot and journal do not fit together
         """
-        self._SyncObj__serializer = snapshots
-        self._SyncObj__needLoadDumpFile = False
+        self._snapshots = snapshots
+        self._must_load_snapshot = False
         snapshot = snapshots.load()
         snapshots.require_fit(snapshot, self._journal.first_index)
         if snapshot is not None:
             self._take_snapshot(snapshot)
         self.adopt_voters()
-        if self.is_voter and not self._SyncObj__otherNodes:
-            self._SyncObj__raftElectionDeadline = float("-inf")
+        if self.is_voter and not self._other_nodes:
+            self._election_deadline = float("-inf")
         else:
             # The first election may come early: thanks to the pre-vote, it does not disturb a working leader.
             self._shorten_election_deadline(self._config.election_timeout_ms_min)
 
     def connection_lost(self, node_id: NodeId) -> None:
         """The peer's process has ended. If it was the leader, there is no need to wait for the election timeout."""
-        leader = self._SyncObj__raftLeader
-        if leader is not None and leader.id == node_id and self._SyncObj__raftState == FOLLOWER:
+        leader = self.leader_node
+        if leader is not None and leader.id == node_id and self.raft_state == FOLLOWER:
             self._leader_heard_at = float("-inf")
             self._campaign_within(self._turn_after(node_id) * self._config.lost_leader_timeout_ms_max)
 
@@ -114,10 +114,10 @@ class HardenedRaft(RaftMessages):
 
     def connection_made(self) -> None:
         """A peer can be reached. If there is no leader, there is no need to wait for the whole timeout."""
-        if self._SyncObj__raftLeader is not None or self._SyncObj__raftState != FOLLOWER:
+        if self.leader_node is not None or self.raft_state != FOLLOWER:
             return
         turn_ms = self._config.first_election_turn_ms
-        if turn_ms is not None and self._SyncObj__raftCurrentTerm == 0:
+        if turn_ms is not None and self.current_term == 0:
             # In the order of their ids, so that no vote is split. The first leaves its peer a moment to connect back.
             self._campaign_within(turn_ms * (0.1 + sum(voter < self._self_id for voter in self.voters.voters)))
         else:
@@ -127,13 +127,13 @@ class HardenedRaft(RaftMessages):
         """As leader, sends new entries at once, and a new commit index a moment later: the next entry may carry it, and
         a message costs more than its content.
         """
-        if self._SyncObj__raftState != LEADER:
+        if self.raft_state != LEADER:
             return
         now = self._now()
-        if self._sent_commit_index != self._SyncObj__raftCommitIndex and self._commit_notice_at == float("inf"):
+        if self._sent_commit_index != self.commit_index and self._commit_notice_at == float("inf"):
             self._commit_notice_at = now + self._config.commit_notice_delay_ms / 1000
         if self._sent_index != self._journal.last_index or self._commit_notice_at <= now:
-            self._SyncObj__sendAppendEntries()
+            self._send_appends()
 
     def sync(self) -> None:
         """Returns once the journal is on disk. :raises OSError: the disk failed"""
@@ -146,7 +146,7 @@ class HardenedRaft(RaftMessages):
             return  # waiting messages are read in time
         # Time for applying entries is limited by what a majority has acked. But clients may keep an isolated leader
         # syncing forever. So a long sync excuses the silence only of nodes that were heard from since the last one.
-        heard_at = self._SyncObj__lastResponseTime
+        heard_at = self._response_times
         silent = {node: heard_at[node] for node in self._excused}
         self._forgive_silence(now - began)
         heard_at.update(silent)
@@ -155,31 +155,31 @@ class HardenedRaft(RaftMessages):
     def voter_progress(self) -> list[VoterProgress]:
         """As leader: the other voters that are live, in the order of their ids. Learners are not among them."""
         return [
-            VoterProgress(node_id, self.match_index_of(node_id), self._SyncObj__lastResponseTime[self._nodes[node_id]])
+            VoterProgress(node_id, self.match_index_of(node_id), self._response_times[self._nodes[node_id]])
             for node_id in sorted(self.live_voters() - {self._self_id})
         ]
 
     def match_index_of(self, node_id: NodeId) -> int:
         """As leader: the last entry that another voter is known to have."""
-        return self._SyncObj__raftMatchIndex[self._nodes[node_id]]
+        return self.match_indexes[self._nodes[node_id]]
 
     def send_timeout_now(self, node_id: NodeId) -> None:
         """As leader, asks another voter to campaign at once."""
-        request = TimeoutNow(term=self._SyncObj__raftCurrentTerm)
+        request = TimeoutNow(term=self.current_term)
         self.outbox.append((node_id, RaftMessage(sender_id=self._self_id, timeout_now=request)))
 
     def next_tick_s(self) -> float:
         """The time at which the library has to act even without a message."""
-        if self._SyncObj__raftState == LEADER:
-            return min(self._SyncObj__newAppendEntriesTime, self._commit_notice_at)
-        return self._SyncObj__raftElectionDeadline
+        if self.raft_state == LEADER:
+            return min(self._next_append_at, self._commit_notice_at)
+        return self._election_deadline
 
     def _shorten_election_deadline(self, timeout_ms_max: int) -> None:
         self._campaign_within(self._random.random() * timeout_ms_max)
 
     def _campaign_within(self, delay_ms: float) -> None:
         deadline = self._now() + delay_ms / 1000
-        self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, deadline)
+        self._election_deadline = min(self._election_deadline, deadline)
 
     def _take_snapshot(self, snapshot: Snapshot) -> None:
         """Lets the journal begin with the two entries of the snapshot, and keeps the entries after them."""
@@ -192,8 +192,8 @@ class HardenedRaft(RaftMessages):
             self._journal.replace_all([snapshot.previous, snapshot.last])
         self.adopt_voters()
         self._applier.restore(snapshot)
-        self._SyncObj__raftLastApplied = last_index
-        self._SyncObj__raftCommitIndex = max(self._SyncObj__raftCommitIndex, last_index)
+        self.last_applied = last_index
+        self.commit_index = max(self.commit_index, last_index)
 
     def send(self, node: Any, message: Mapping[str, Any]) -> bool:
         """Called by the library to send a message."""
@@ -209,9 +209,9 @@ class HardenedRaft(RaftMessages):
             encoded.append_entries.admit_learner_id = self._learners.admits(
                 node.id,
                 append.previous_index + len(append.entries),
-                self._SyncObj__raftCommitIndex,
-                {other.id: index for other, index in self._SyncObj__raftMatchIndex.items()},
-                [other.id for other in self._SyncObj__otherNodes],
+                self.commit_index,
+                {other.id: index for other, index in self.match_indexes.items()},
+                [other.id for other in self._other_nodes],
             )
         self.outbox.append((node.id, encoded))
         return True
@@ -225,18 +225,18 @@ class HardenedRaft(RaftMessages):
 
     # Overrides of private methods.
 
-    def _onTick(self, timeToWait: float = 0.0) -> None:
+    def _tick(self, wait_s: float = 0.0) -> None:
         now = self._now()
-        is_due = self._SyncObj__raftState != LEADER and self._SyncObj__raftElectionDeadline < now
+        is_due = self.raft_state != LEADER and self._election_deadline < now
         self._may_campaign = is_due and self._prepare_campaign(now)
-        term = self._SyncObj__raftCurrentTerm
-        super()._onTick(timeToWait)  # type: ignore[misc]
-        if self._SyncObj__raftCurrentTerm > term:
-            self._SyncObj__raftElectionDeadline = now + self._campaign_timeout()
+        term = self.current_term
+        self._library_tick(wait_s)
+        if self.current_term > term:
+            self._election_deadline = now + self._campaign_timeout()
 
-    def _SyncObj__connectedToAnyone(self) -> bool:
+    def _is_campaign_allowed(self) -> bool:
         """Called by the library when a campaign is due by its own reading of the clock, a moment after that of
-        `_onTick`.
+        `_tick`.
         """
         return self._may_campaign
 
@@ -244,12 +244,12 @@ class HardenedRaft(RaftMessages):
         """Returns True if a pre-vote was won, so that the library campaigns. Otherwise starts one if this node may
         vote.
         """
-        term = self._SyncObj__raftCurrentTerm + 1
-        if self._SyncObj__raftElectionDeadline == float("-inf") and self.is_voter:
+        term = self.current_term + 1
+        if self._election_deadline == float("-inf") and self.is_voter:
             self._pre_vote.cancel()
             return True
-        self._SyncObj__raftElectionDeadline = now + self._campaign_timeout()
-        self._SyncObj__raftLeader = None
+        self._election_deadline = now + self._campaign_timeout()
+        self.leader_node = None
         if not self.is_voter:
             self._announce()
             return False
@@ -267,7 +267,7 @@ class HardenedRaft(RaftMessages):
                 self.outbox.append((node_id, message))
         return False
 
-    def _SyncObj__generateRaftTimeout(self) -> float:
+    def _draw_election_timeout(self) -> float:
         low, high = self._config.election_timeout_ms_min, self._config.election_timeout_ms_max
         return (low + (high - low) * self._random.random()) / 1000
 
@@ -275,10 +275,10 @@ class HardenedRaft(RaftMessages):
         low, high = self._config.campaign_timeout_ms_min, self._config.campaign_timeout_ms_max
         return (low + (high - low) * self._random.random()) / 1000
 
-    def _SyncObj__setState(self, newState: int) -> None:
-        led = self._SyncObj__raftState == LEADER
-        self._SyncObj__raftState = newState
-        if newState == LEADER:
+    def _set_state(self, state: int) -> None:
+        led = self.raft_state == LEADER
+        self.raft_state = state
+        if state == LEADER:
             self._learners.clear()
             self.observers.clear()
             self.follower_times.clear()
@@ -286,16 +286,16 @@ class HardenedRaft(RaftMessages):
             self._sent_index = 0
         elif led:
             self._learners.clear()
-            self._SyncObj__raftElectionDeadline = self._now() + self._SyncObj__generateRaftTimeout()
+            self._election_deadline = self._now() + self._draw_election_timeout()
             self._applier.leadership_lost()
 
-    def _SyncObj__sendAppendEntries(self) -> None:
-        self._sent_index, self._sent_commit_index = self._journal.last_index, self._SyncObj__raftCommitIndex
+    def _send_appends(self) -> None:
+        self._sent_index, self._sent_commit_index = self._journal.last_index, self.commit_index
         self._commit_notice_at = float("inf")
-        super()._SyncObj__sendAppendEntries()  # type: ignore[misc]
+        self._send_appends_to_voters()
         self._serve_observers()
 
-    def _SyncObj__sendNextNodeIdx(
+    def _send_next_index(
         self,
         node: Any,
         reset: bool = False,
@@ -305,19 +305,19 @@ class HardenedRaft(RaftMessages):
         next_index = self._journal.last_index + 1 if nextNodeIdx is None else nextNodeIdx
         self._respond(node, next_index=next_index, success=success, reset=reset)
 
-    def _SyncObj__applyLogEntries(self) -> bool:
+    def _apply_entries(self) -> bool:
         began: float | None = None
-        while self._SyncObj__raftLastApplied < self._SyncObj__raftCommitIndex:
+        while self.last_applied < self.commit_index:
             if began is None:
                 began = self._now()
-            index = self._SyncObj__raftLastApplied + 1
+            index = self.last_applied + 1
             self._applier.apply_entry(self._journal.entry_at(index))
-            self._SyncObj__raftLastApplied = index
+            self.last_applied = index
         if began is not None:
             self._forgive_silence(self._now() - began)
         return False  # send_what_is_new sends instead
 
-    def _checkCommandsToApply(self) -> None:
+    def _check_commands(self) -> None:
         """Does nothing: the library's own queue stays empty, because `RaftCore` writes to the journal itself."""
 
     def _forgive_silence(self, seconds: float) -> None:
@@ -328,20 +328,20 @@ class HardenedRaft(RaftMessages):
         if seconds <= 0:
             return
         self._leader_heard_at += seconds
-        self._SyncObj__raftElectionDeadline += seconds
-        for node in self._SyncObj__lastResponseTime:
-            self._SyncObj__lastResponseTime[node] += seconds
+        self._election_deadline += seconds
+        for node in self._response_times:
+            self._response_times[node] += seconds
 
-    def _SyncObj__tryLogCompaction(self) -> None:
-        if not (self._SyncObj__forceLogCompaction or self._SyncObj__serializer.has_new_snapshot):
+    def _maybe_compact(self) -> None:
+        if not (self._must_compact or self._snapshots.has_new_snapshot):
             return
         began = self._now()
-        super()._SyncObj__tryLogCompaction()  # type: ignore[misc]
+        self._compact()
         self._forgive_silence(self._now() - began)
 
-    def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
+    def _load_snapshot(self, clearJournal: bool) -> None:
         del clearJournal  # a snapshot replaces the journal only if the two do not fit
-        self._take_snapshot(self._SyncObj__serializer.newest)
+        self._take_snapshot(self._snapshots.newest)
 
 
 class _NoPoller:

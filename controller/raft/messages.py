@@ -1,6 +1,6 @@
 """Handles messages from other controllers: their effect on the library's node, and which parts the library gets to see.
 
-This is one third of the mixin described in hardening.py. Attributes that begin with `_SyncObj` belong to the library.
+This is one third of the mixin described in hardening.py.
 """
 
 from __future__ import annotations
@@ -56,14 +56,7 @@ class Applier(Protocol):
 class RaftMessages(RaftReconfiguration):
     """Incoming messages enter through `receive`; outgoing ones wait in `outbox`."""
 
-    _poller: Any
-    _SyncObj__raftLastApplied: int
-    _SyncObj__newAppendEntriesTime: float
-    _SyncObj__needLoadDumpFile: bool
-    _SyncObj__forceLogCompaction: bool
-    _SyncObj__setState: Callable[[int], None]
-    _SyncObj__setCurrentTerm: Callable[[int, NodeId | None], None]
-
+    _set_state: Callable[[int], None]
     follower_times: dict[tuple[NodeId, bool], FollowerTimes]
     """At the leader, by id and by whether it is an observer: one that replaces a voter has the same id."""
     _applier: Applier
@@ -100,11 +93,11 @@ class RaftMessages(RaftReconfiguration):
 
     def _on_append(self, node: Any, message: AppendEntries) -> None:
         append = decode_append(message)
-        if append.term < self._SyncObj__raftCurrentTerm:
+        if append.term < self.current_term:
             self._respond(node, next_index=1, success=False, reset=False)  # the term in it deposes the sender
             return
         self._heard_leader()
-        verdict = filter_append(append, self._journal, self._SyncObj__raftCommitIndex)
+        verdict = filter_append(append, self._journal, self.commit_index)
         if isinstance(verdict, Deliver):
             self._pass_on(node, _append_dict(verdict.append))
             self.adopt_voters()
@@ -117,12 +110,12 @@ class RaftMessages(RaftReconfiguration):
 
     def _on_snapshot_part(self, node: Any, message: InstallSnapshot) -> None:
         part = decode_part(message)
-        if message.term < self._SyncObj__raftCurrentTerm:
+        if message.term < self.current_term:
             self._respond(node, next_index=1, success=False, reset=False)
             return
         self._heard_leader()
-        self._follow(node, message.term, self._SyncObj__raftCommitIndex)
-        if covers_snapshot(part.last_index, part.last_term, self._journal, self._SyncObj__raftCommitIndex):
+        self._follow(node, message.term, self.commit_index)
+        if covers_snapshot(part.last_index, part.last_term, self._journal, self.commit_index):
             self._follow(node, message.term, part.last_index)
             self._respond(node, next_index=part.last_index + 1, success=True, reset=True)
             return
@@ -143,7 +136,7 @@ class RaftMessages(RaftReconfiguration):
             log_end = {"last_log_index": request.last_log_index, "last_log_term": request.last_log_term}
             self._pass_on(node, message | log_end)
             return
-        term = self._SyncObj__raftCurrentTerm
+        term = self.current_term
         granted = (
             request.term > term
             and not self._has_leader()
@@ -163,7 +156,7 @@ class RaftMessages(RaftReconfiguration):
         if not self.voters.has(node.id, vote.directory_id):
             return
         if not vote.pre_vote:
-            term = self._SyncObj__raftCurrentTerm
+            term = self.current_term
             # A repeated message is not a second vote, even if a late one of an earlier term came in between.
             if vote.term == term and (term, node.id) not in self._voters_heard:
                 self._voters_heard = {heard for heard in self._voters_heard if heard[0] == term}
@@ -171,23 +164,23 @@ class RaftMessages(RaftReconfiguration):
                 self._pass_on(node, {"type": "response_vote", "term": vote.term})
         elif vote.refused:
             self._maybe_step_down(vote.term)
-        elif vote.term == self._SyncObj__raftCurrentTerm + 1 and self._pre_vote.granted(vote.term, node.id):
-            self._SyncObj__raftElectionDeadline = float("-inf")  # the next tick campaigns
+        elif vote.term == self.current_term + 1 and self._pre_vote.granted(vote.term, node.id):
+            self._election_deadline = float("-inf")  # the next tick campaigns
 
     def _on_timeout_now(self, node: Any, message: TimeoutNow) -> None:
         """The leader hands over to this node. No pre-vote: the others would refuse it while they hear the leader."""
-        leads = message.term == self._SyncObj__raftCurrentTerm and node == self._SyncObj__raftLeader
+        leads = message.term == self.current_term and node == self.leader_node
         if leads and self.is_voter:
-            self._SyncObj__raftElectionDeadline = float("-inf")  # the next tick campaigns
-            self._SyncObj__transferInProgress = True  # an append that arrives before that does not change the deadline
+            self._election_deadline = float("-inf")  # the next tick campaigns
+            self._is_transferring = True  # an append that arrives before that does not change the deadline
 
     def _on_response(self, node: Any, response: NextNodeIndex) -> None:
-        if self._maybe_step_down(response.term) or response.term < self._SyncObj__raftCurrentTerm:
+        if self._maybe_step_down(response.term) or response.term < self.current_term:
             return  # a response to an append of another term
-        if self._SyncObj__raftState != LEADER:
+        if self.raft_state != LEADER:
             return
         next_index = min(max(response.next_node_index, 2), self._journal.last_index + 1)
-        is_learner = bool(response.learner_id) and node in self._SyncObj__otherNodes
+        is_learner = bool(response.learner_id) and node in self._other_nodes
         is_observer = not is_learner and not self.voters.has(node.id, response.directory_id)
         self._note_times((node.id, is_observer), next_index - 1 if response.success else 0)
         if is_observer:
@@ -196,7 +189,7 @@ class RaftMessages(RaftReconfiguration):
         if response.reset:
             self._sent_index = 0  # send the requested entries at once
             if not response.success:  # it may be back as an old copy, and must not count for entries that it has lost
-                self._SyncObj__raftMatchIndex[node] = min(self._SyncObj__raftMatchIndex[node], next_index - 1)
+                self.match_indexes[node] = min(self.match_indexes[node], next_index - 1)
         if is_learner:
             self._on_learner_response(node, response, next_index)
             return
@@ -211,24 +204,24 @@ class RaftMessages(RaftReconfiguration):
 
     def _on_learner_response(self, node: Any, response: NextNodeIndex, next_index: int) -> None:
         """A learner gets entries, but counts neither for a commit nor for the majority that the leader must reach."""
-        self._SyncObj__raftMatchIndex[node] = 0
+        self.match_indexes[node] = 0
         if self._learners.is_new(node.id, response.learner_id):
             if self._applier.transferee is not None:
                 return  # it responds to the next heartbeat, too
             target = self._journal.last_index + 1
-            self._journal.add(NO_OP, target, self._SyncObj__raftCurrentTerm)
+            self._journal.add(NO_OP, target, self.current_term)
             self._learners.add(node.id, response.learner_id, target)
             logger.info("learner_heard node=%d term=%d target_index=%d", node.id, response.term, target)
         if response.reset:
-            self._SyncObj__raftNextIndex[node] = next_index
+            self._next_indexes[node] = next_index
         if response.success:
-            self._SyncObj__raftNextIndex[node] = max(self._SyncObj__raftNextIndex[node], next_index)
+            self._next_indexes[node] = max(self._next_indexes[node], next_index)
             self._learners.acked(node.id, next_index - 1)
 
     def _maybe_admit(self, node: Any, append: Append) -> None:
         if self._folder.is_learner and append.admit_learner_id == self._folder.properties.learner_id:
             self._journal.sync()
-            self._SyncObj__setCurrentTerm(append.term, node.id)  # this node cannot vote again in this term
+            self._set_term(append.term, node.id)  # this node cannot vote again in this term
             voter = self.voters.voters.get(self._self_id)
             self._folder.admit(b"" if voter is None else voter.directory_id)
             logger.info("learner_admitted term=%d last_index=%d", append.term, self._journal.last_index)
@@ -237,15 +230,12 @@ class RaftMessages(RaftReconfiguration):
         """Tells the library the leader, the term and the commit index, but no entries."""
         self._pass_on(node, {"type": "append_entries", "term": term, "commit_index": commit_index})
 
-    def _pass_on(self, node: Any, message: dict[str, Any]) -> None:
-        self._SyncObj__onMessageReceived(node, message)  # type: ignore[attr-defined]
-
     def _maybe_step_down(self, term: int) -> bool:
-        if term <= self._SyncObj__raftCurrentTerm:
+        if term <= self.current_term:
             return False
-        self._SyncObj__setCurrentTerm(term, None)
-        self._SyncObj__setState(FOLLOWER)
-        self._SyncObj__raftLeader = None
+        self._set_term(term, None)
+        self._set_state(FOLLOWER)
+        self.leader_node = None
         return True
 
     def _heard_leader(self) -> None:
@@ -254,12 +244,12 @@ class RaftMessages(RaftReconfiguration):
 
     def _has_leader(self) -> bool:
         silence = self._now() - self._leader_heard_at
-        return self._SyncObj__raftState == LEADER or silence < self._config.election_timeout_ms_min / 1000
+        return self.raft_state == LEADER or silence < self._config.election_timeout_ms_min / 1000
 
     def _respond(self, node: Any, *, next_index: int, success: bool, reset: bool) -> None:
         message = encode_response(
             self._self_id,
-            term=self._SyncObj__raftCurrentTerm,
+            term=self.current_term,
             next_index=next_index,
             reset=reset,
             success=success,

@@ -14,6 +14,7 @@ import socket
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from random import Random
 from types import FunctionType
@@ -40,6 +41,7 @@ from .contract import (
 from .core import RaftCore
 from .durable_files import DurableFiles
 from .hardening import HardenedRaft
+from .library_names import OVERRIDES
 from .messages import Applier
 from .quorum_folder import QuorumFolder, readmit
 from .reconfiguration import Observer
@@ -571,7 +573,8 @@ def make_core(
             return clock.monotonic_ms() / 1000
 
         seams = {"monotonicTime": now, "createJournal": lambda _: folder.journal}
-        node_class = type("KlammRaft", (HardenedRaft, _with_globals(library.SyncObj, seams)), {})
+        overrides = {theirs: property(attrgetter(ours)) for theirs, ours in OVERRIDES.items()}
+        node_class = type("KlammRaft", (HardenedRaft, _with_globals(library.SyncObj, seams)), overrides)
         transport = _LibraryTransport()
         node: HardenedRaft = node_class(
             folder=folder,

@@ -1,6 +1,6 @@
 """Tracks the voters and the observers of the quorum. This part of Raft does not use pysyncobj.
 
-This is the first third of the mixin described in hardening.py. The library counts majorities over `__otherNodes`, which
+This is the first third of the mixin described in hardening.py. The library counts majorities over `_other_nodes`, which
 holds the other voters of the newest voter set in the log (voters.py). Controllers without a vote are *observers*: those
 that want to join, and those that were removed. The leader sends them committed entries only, so nobody ever needs their
 vote for an entry that the voters lack.
@@ -18,6 +18,7 @@ from ...proto.raft_pb2 import NextNodeIndex, Observe, RaftMessage
 from .contract import COMMAND_BYTES_MAX, RaftConfig
 from .journal import Journal
 from .learners import Learners
+from .library_names import LibraryNames
 from .pre_vote import PreVote
 from .quorum_folder import QuorumFolder
 from .voters import Voter, VoterSet
@@ -44,22 +45,8 @@ class Observer:
     is_learner: bool = False  # its disk was formatted for a controller that has a vote
 
 
-class RaftReconfiguration:
-    """Attributes that begin with `_SyncObj` belong to the library."""
-
-    _SyncObj__otherNodes: set[Any]
-    _SyncObj__connectedNodes: set[Any]
-    _SyncObj__raftState: int
-    _SyncObj__raftCurrentTerm: int
-    _SyncObj__raftCommitIndex: int
-    _SyncObj__raftElectionDeadline: float
-    _SyncObj__raftLeader: Any
-    _SyncObj__raftNextIndex: dict[Any, int]
-    _SyncObj__raftMatchIndex: dict[Any, int]
-    _SyncObj__lastResponseTime: dict[Any, float]
-    _SyncObj__noopIDx: int | None
-    _SyncObj__transferInProgress: bool
-    _SyncObj__serializer: Any
+class RaftReconfiguration(LibraryNames):
+    """Keeps the library's view of the voters equal to the log's, and serves the observers."""
 
     outbox: list[tuple[NodeId, RaftMessage]]
     voters: VoterSet
@@ -111,32 +98,32 @@ class RaftReconfiguration:
     def live_voters(self) -> set[NodeId]:
         """As leader: the voters that hold entries of this term and have answered lately, and this controller."""
         since = self._now() - self._config.leader_fallback_timeout_ms / 1000
-        first = self._SyncObj__noopIDx or 0
+        first = self.no_op_index or 0
         return {self._self_id} | {
             node.id
-            for node in self._SyncObj__otherNodes
-            if self._SyncObj__raftMatchIndex[node] >= first and self._SyncObj__lastResponseTime[node] > since
+            for node in self._other_nodes
+            if self.match_indexes[node] >= first and self._response_times[node] > since
         }
 
     def _count(self, voters: VoterSet) -> None:
         """Majorities are of these voters from now on."""
         before, self.voters = self.voters, voters
         others = {self._node_of(node_id) for node_id in voters.voters if node_id != self._self_id}
-        gone, new = self._SyncObj__otherNodes - others, others - self._SyncObj__otherNodes
-        self._SyncObj__otherNodes = others
+        gone, new = self._other_nodes - others, others - self._other_nodes
+        self._other_nodes = others
         self._pre_vote = PreVote(len(voters.voters))
         for node in new:
             observer = self.observers.pop(node.id, None)
-            self._SyncObj__raftNextIndex[node] = observer.next_index if observer else self._journal.last_index + 1
-            self._SyncObj__raftMatchIndex[node] = observer.match_index if observer else 0
-            self._SyncObj__lastResponseTime[node] = self._now()
+            self._next_indexes[node] = observer.next_index if observer else self._journal.last_index + 1
+            self.match_indexes[node] = observer.match_index if observer else 0
+            self._response_times[node] = self._now()
         for node in gone:
-            next_index = self._SyncObj__raftNextIndex.pop(node, 2)
-            self._SyncObj__raftMatchIndex.pop(node, None)
-            self._SyncObj__lastResponseTime.pop(node, None)
+            next_index = self._next_indexes.pop(node, 2)
+            self.match_indexes.pop(node, None)
+            self._response_times.pop(node, None)
             self._excused.discard(node)
             self._learners.forget(node.id)
-            if self._SyncObj__raftState == LEADER:  # it must learn that it has no vote any more
+            if self.raft_state == LEADER:  # it must learn that it has no vote any more
                 self.observers.setdefault(node.id, Observer(before.voters[node.id], next_index, self._now()))
         logger.info("voters_changed voters=%s", ",".join(map(str, voters.voters)))
 
@@ -144,7 +131,7 @@ class RaftReconfiguration:
         node = self._nodes.get(node_id)
         if node is None:
             node = self._nodes[node_id] = self._make_node(node_id)
-            self._SyncObj__connectedNodes.add(node)  # the transport knows who can be reached
+            self._connected_nodes.add(node)  # the transport knows who can be reached
         return node
 
     # --- observers -------------------------------------------------------------------------------------------
@@ -167,15 +154,15 @@ class RaftReconfiguration:
             self.met[sender.node_id] = sender
         if self.voters.has(sender.node_id, sender.directory_id):
             return
-        if self._SyncObj__raftState != LEADER:
-            leader = self._SyncObj__raftLeader
+        if self.raft_state != LEADER:
+            leader = self.leader_node
             if passes_on and leader is not None and leader.id != sender.node_id:
                 message = RaftMessage(sender_id=self._self_id, observe=Observe(), sender=sender.to_message())
                 self.outbox.append((leader.id, message))
             return
         observer = self.observers.get(sender.node_id)
         if observer is None or observer.voter.directory_id != sender.directory_id:
-            observer = Observer(sender, self._SyncObj__raftCommitIndex + 1, self._now())
+            observer = Observer(sender, self.commit_index + 1, self._now())
             self.observers[sender.node_id] = observer
             logger.info("observer_heard node=%d", sender.node_id)
             self._serve(node, observer)
@@ -200,17 +187,17 @@ class RaftReconfiguration:
         observer.next_index = next_index
         if response.success:
             observer.match_index = max(observer.match_index, next_index - 1)
-        if next_index <= self._SyncObj__raftCommitIndex:
+        if next_index <= self.commit_index:
             self._serve(node, observer)
 
     def _serve(self, node: Any, observer: Observer) -> None:
-        journal, commit_index = self._journal, self._SyncObj__raftCommitIndex
+        journal, commit_index = self._journal, self.commit_index
         observer.asked_at = self._now()
-        message = {"type": "append_entries", "term": self._SyncObj__raftCurrentTerm, "commit_index": commit_index}
+        message = {"type": "append_entries", "term": self.current_term, "commit_index": commit_index}
         previous_index = min(observer.next_index - 1, commit_index)
         previous_term = journal.term_at(previous_index)
         if previous_term is None:
-            part = self._SyncObj__serializer.getTransmissionData(node)
+            part = self._snapshots.getTransmissionData(node)
             self.send(node, message | {"serialized": part})  # type: ignore[attr-defined]
             return
         entries, size_bytes = [], 0

@@ -104,10 +104,10 @@ MUTANTS: Final = (
         (
             rewrite(
                 HardenedRaft,
-                "_SyncObj__applyLogEntries",
+                "_apply_entries",
                 (
-                    "self._SyncObj__raftLastApplied < self._SyncObj__raftCommitIndex",
-                    "self._SyncObj__raftLastApplied < self._journal.last_index",
+                    "self.last_applied < self.commit_index",
+                    "self.last_applied < self._journal.last_index",
                 ),
             ),
         ),
@@ -169,7 +169,7 @@ MUTANTS: Final = (
         "A response from an earlier term counts for entries of the current one.",
         "Raft: it confirms entries that its sender does not know.",
         (25, 0),
-        (rewrite(RaftMessages, "_on_response", ("or response.term < self._SyncObj__raftCurrentTerm", "")),),
+        (rewrite(RaftMessages, "_on_response", ("or response.term < self.current_term", "")),),
         prefer=("quorum",),
     ),
     Mutant(
@@ -181,7 +181,7 @@ MUTANTS: Final = (
             rewrite(
                 RaftMessages,
                 "_on_response",
-                ("bool(response.learner_id) and node in self._SyncObj__otherNodes", "False"),
+                ("bool(response.learner_id) and node in self._other_nodes", "False"),
             ),
         ),
         world="quorum",

@@ -178,7 +178,7 @@ class QuorumOracle:
     def _on_response(
         self, on_response: Callable[..., None], raft: RaftMessages, node: Any, response: NextNodeIndex
     ) -> None:
-        term, before = raft._SyncObj__raftCurrentTerm, _opinion(raft, node)
+        term, before = raft.current_term, _opinion(raft, node)
         on_response(raft, node, response)
         self.took_response(current_node_id(), term, response.term, changed=_opinion(raft, node) != before)
 
@@ -207,7 +207,7 @@ def _holds(journal: Terms, index: int, term: int) -> bool:
 def _opinion(raft: RaftMessages, node: Any) -> tuple[Any, ...]:
     """A leader's view of a follower."""
     return (
-        raft._SyncObj__raftMatchIndex.get(node),
-        raft._SyncObj__raftNextIndex.get(node),
-        raft._SyncObj__lastResponseTime.get(node),
+        raft.match_indexes.get(node),
+        raft._next_indexes.get(node),
+        raft._response_times.get(node),
     )

@@ -114,7 +114,7 @@ def asks_another(raft: HardenedRaft, transferee: int, send: Any = HardenedRaft.s
 
 
 def steps_down(raft: HardenedRaft) -> None:
-    raft._maybe_step_down(raft._SyncObj__raftCurrentTerm + 1)
+    raft._maybe_step_down(raft.current_term + 1)
 
 
 def stays_behind(transactions: OpenTransactions, high_watermark: int) -> int:
@@ -143,7 +143,7 @@ def test_rule_31_a_hand_over_that_fails_is_noticed(text: str, bug: Bug) -> None:
 @by_text(
     ("no controller is active", Bug(RaftMessages, "_on_request_vote", returns(None), ("kill_active",))),
     ("without a fault", Bug(HardenedRaft, "send_what_is_new", steps_down)),
-    ("has not committed", Bug(HardenedRaft, "_SyncObj__applyLogEntries", returns(False), ("create_topic",))),
+    ("has not committed", Bug(HardenedRaft, "_apply_entries", returns(False), ("create_topic",))),
 )
 def test_rule_32_controllers_that_stand_still_are_noticed(text: str, bug: Bug) -> None:
     assert_found(bug, 32, text)

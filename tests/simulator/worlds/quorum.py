@@ -311,7 +311,7 @@ class QuorumWorld:
     def _check(self, controller: Controller) -> None:
         core, folder = controller.core, controller.folder
         assert core is not None and folder is not None
-        if core._library._SyncObj__raftState == LEADER:
+        if core._library.raft_state == LEADER:
             leader = self.leader_of_term.setdefault(core.term, controller.node_id)
             assert leader == controller.node_id, f"term {core.term} has two leaders: {leader} and {controller.node_id}"
             assert not folder.is_learner, f"controller {controller.node_id} leads and does not know its past"

@@ -7,8 +7,7 @@ from dataclasses import fields
 from harness.consumer_groups import FakeTopics, GroupUnderTest, assigned
 from klamm.broker.groups.group_config import GroupConfig
 from klamm.broker.groups.group_request import GroupState
-from klamm.cluster.group_settings import AUTHOR_KEYS
-from klamm.cluster.group_settings import GROUP_CONFIG_KEYS, LIMITS, GroupSettings
+from klamm.cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, LIMITS, GroupSettings
 from klamm.cluster.records import CONFIG_RESOURCE_GROUP, config_record
 from klamm.cluster.settings.kafka_names import KAFKA_BROKER_SETTINGS
 from klamm.cluster.settings.setting import values_of
