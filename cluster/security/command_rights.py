@@ -13,6 +13,7 @@ from ...proto.command_pb2 import Command
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
 from ..image import MetadataImage
+from ..topic_config import is_internal_topic
 from .acls import CLUSTER_NAME, Operation, ResourceType
 from .audit_trail import Question
 from .authorization import Authorization
@@ -63,9 +64,10 @@ def missing_right(command: Command, image: MetadataImage, authorization: Authori
         return authorization.allows(rules, command.principal, command.client_host, *right)
 
     kind = command.WhichOneof("command") or ""
-    if kind == "create_topics" and allowed(_Right(Operation.CREATE, ResourceType.CLUSTER, CLUSTER_NAME)):
-        return None
+    may_create_any = kind == "create_topics" and allowed(_Right(Operation.CREATE, ResourceType.CLUSTER, CLUSTER_NAME))
     for right in _rights(command, kind, image):
+        if may_create_any and right.operation is Operation.CREATE:
+            continue
         if not allowed(right):
             error = AUTHORIZATION_FAILED[right.resource_type]
             return MissingRight(error, Question(command.principal, command.client_host, *right))
@@ -78,6 +80,9 @@ def _rights(command: Command, kind: str, image: MetadataImage) -> Iterator[_Righ
     if kind == "create_topics":
         for created in command.create_topics.topics:
             yield _Right(Operation.CREATE, topic, created.name)
+            if is_internal_topic(created.name) and created.name not in image.topics:
+                # Its settings decide whether the offsets and transactions of all users last.
+                yield _Right(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
     elif kind == "delete_topics":
         for deleted in command.delete_topics.topics:
             name = deleted.name or _name_of(deleted.topic_id, image)

@@ -13,11 +13,11 @@ from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionT
 from confluent_kafka.admin import ResourceType as KafkaResourceType
 from harness.klamm_command import run_klamm
 from harness.samples import sample
-from klamm.client import NewTopic, Producer
+from klamm.client import ConfigResource, Consumer, NewTopic, Producer, ShareConsumer
 from klamm.client.admin import Admin
 from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.local import LocalCluster
-from klamm.proto.errors import TopicAuthorizationFailedError
+from klamm.proto.errors import ClusterAuthorizationFailedError, TopicAuthorizationFailedError
 
 pytestmark = pytest.mark.integration
 
@@ -133,3 +133,39 @@ def test_quotas_are_set_listed_and_deleted(cluster: LocalCluster) -> None:
 def test_without_an_authorizer_the_commands_say_what_to_do() -> None:
     with LocalCluster(1, 1, combined=True) as cluster:
         assert "authorizer.class.name" in klamm(cluster, "acls", "list", code=1)
+
+
+def test_the_right_to_change_settings_gives_neither_a_login_nor_records() -> None:
+    with LocalCluster(1, 1, combined=True, secure=True) as cluster:
+        cluster.allow("app", "alter_configs")
+        cluster.allow("app", "alter_configs", group="mailers")
+        cluster.allow("app", "write", topic="dlq.app")
+        as_admin = cluster.client_settings("klamm", user="admin")
+        with Admin(**as_admin) as admin, Admin(**cluster.client_settings("klamm")) as app:
+            with pytest.raises(ClusterAuthorizationFailedError, match="Alter on the cluster"):
+                app.alter_configs(
+                    [ConfigResource("broker", "1", {"listener.name.kafka.sasl.enabled.mechanisms": "PLAIN"})]
+                )
+            takes_letters = {"errors.deadletterqueue.group.enable": "true"}
+            admin.create_topics([NewTopic("mails", 1), NewTopic("dlq.app", 1, topic_configs=takes_letters)])
+            settings = {
+                "share.auto.offset.reset": "earliest",
+                "errors.deadletterqueue.topic.name": "dlq.app",
+                "errors.deadletterqueue.copy.record.enable": "true",
+            }
+            app.alter_configs([ConfigResource("group", "mailers", settings)])
+        with (
+            Producer(**as_admin) as producer,
+            ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=60_000, **as_admin) as jobs,
+            Consumer("dlq.app", auto_offset_reset="earliest", consumer_timeout_ms=60_000, **as_admin) as letters,
+        ):
+
+            def letter_for(value: bytes) -> bytes | None:
+                producer.send("mails", value).get(60)
+                with next(jobs) as job:
+                    job.reject("no")
+                return next(letters).value
+
+            assert letter_for(b"private") is None
+            cluster.allow("app", "read", topic="mails")
+            assert letter_for(b"allowed") == b"allowed"

@@ -399,6 +399,12 @@ OF_KLAMM: Final = (
         '.get(_ALLOW_DEFAULT, "")',
         '.get(_ALLOW_DEFAULT, "true")',
     ),
+    Hole(
+        "test_the_right_to_create_topics_does_not_cover_those_of_coordinators",
+        "cluster/security/command_rights.py",
+        "is_internal_topic(created.name)",
+        "False",
+    ),
 )
 
 HOLES: Final = (*OF_APACHE_KAFKA, *OF_KLAMM)

@@ -117,6 +117,15 @@ def test_whoever_names_a_dead_letter_topic_needs_write_on_it(value: str, error: 
     assert error_of(command, image, ON) is error
 
 
+@pytest.mark.parametrize("resource", [RESOURCES[CLUSTER], (ResourceType.TOPIC, "*")])
+def test_the_right_to_create_topics_does_not_cover_those_of_coordinators(resource: tuple[ResourceType, str]) -> None:
+    image = image_with(Operation.CREATE, *resource)
+    for name, error in (("other", None), ("__transaction_state", CLUSTER)):
+        command = pb.Command(principal="User:ann", create_topics={"topics": [{"name": name}]})
+        assert error_of(command, image, ON) is error
+        assert error_of(command, image_with(Operation.ALL, *RESOURCES[CLUSTER]), ON) is None
+
+
 def test_a_refusal_names_the_missing_right_but_no_topic() -> None:
     image = image_with(None, ResourceType.TOPIC, "")
     refusals = [missing_right(pb.Command(principal="User:bob", **fields), image, ON) for fields, *_ in commands(image)]
