@@ -16,6 +16,7 @@ from ..cluster.process.log_levels import log_levels
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.identifiers import NONE_ID
+from ..transport.timeouts import GrowingTimeouts
 from ..transport.tls.certificates import Certificates
 from .access.client_warnings import ClientWarnings
 from .config import BROKER_DEFINITION, BrokerConfig
@@ -31,7 +32,7 @@ from .log.disks.log_dirs import LogDirs
 from .membership.client import ControllerClient
 from .membership.config_changes import ConfigChanges
 from .membership.config_description import ConfigDescriber
-from .membership.cut_off import probe_broker
+from .membership.cut_off import CutOffWatch, probe_repeatedly
 from .membership.lifecycle import BrokerLifecycle
 from .membership.metadata_follower import MetadataFollower
 from .membership.metadata_store import MetadataStore, read_replicas
@@ -134,6 +135,10 @@ class BrokerComponents:
             config.network,
             grace_ms=config.stall_grace_ms,
         )
+        lifecycle = self.lifecycle
+        self.cut_off = CutOffWatch(
+            config.node_id, lambda: lifecycle.silent_s, self.image, config.network, lambda: lifecycle.session_timeout_ms
+        )
         for manager in self._log_dirs.managers:
             manager.disk.on_change = self.lifecycle.send_heartbeat
 
@@ -164,7 +169,7 @@ class BrokerComponents:
             self.replica_manager.partitions.problems.report("", NONE_ID, kind, note)
         partitions = self.replica_manager.partitions
         partitions.leaderless.on_unsent = self.lifecycle.send_heartbeat
-        probe = partial(probe_broker, network=self._config.network)
+        probe = partial(probe_repeatedly, network=config.network, timeouts=GrowingTimeouts())
         self.peer_watch = PeerWatch(self._config.node_id, self.image, partitions.unconnected_leaders, probe)
 
     def _build_metadata(self, file_system: FileSystem) -> None:

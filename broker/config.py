@@ -359,16 +359,19 @@ class BrokerConfig:
         monitoring = errors.result(lambda: MonitoringConfig.from_values(values))
         errors.check()
         network, listeners = connections
+        login = {"login_seconds_max": 2 * network.setup_timeout_ms / 1000}
         grpc, nodes = listeners.pop(GRPC_LISTENER), listeners.pop(NODES_LISTENER, None)
         config = build(
             cls,
             values,
-            kafka=build(KafkaConfig, values, listeners=tuple(listeners.values())) if listeners else None,
+            kafka=build(KafkaConfig, values, listeners=tuple(listeners.values()), **login) if listeners else None,
             groups=groups,
             transactions=transactions,
             network=network,
             grpc_security=grpc.security,
-            grpc_limits=GrpcLimits.from_values(values, is_for_nodes=nodes is None and network.socket_dir is None),
+            grpc_limits=GrpcLimits.from_values(
+                values, is_for_nodes=nodes is None and network.socket_dir is None, **login
+            ),
             monitoring=monitoring,
             listen=grpc.listen,
             advertised=grpc.advertised,

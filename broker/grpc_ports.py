@@ -22,6 +22,7 @@ from ..transport.tls.certificates import Certificates
 from .components import BrokerComponents
 from .config import BrokerConfig
 from .replication.streams.service import ReplicationServicer
+from .rpc.cut_off_guard import CutOffGuard
 
 CLIENT_SERVICES: Final = ("klamm.v1.Broker", "klamm.records.v1.Records")
 NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Replication")
@@ -71,7 +72,7 @@ class GrpcPorts:
         self.health = add_standard_services(for_clients, names)
 
     def _guards(self, components: BrokerComponents) -> list[grpc.aio.ServerInterceptor]:
-        guards: list[grpc.aio.ServerInterceptor] = []
+        guards: list[grpc.aio.ServerInterceptor] = [CutOffGuard(components.cut_off.is_cut_off)]
         if components.logins.asks:
             from .rpc.login_guard import LoginGuard
 
@@ -87,7 +88,9 @@ class GrpcPorts:
     ) -> grpc.aio.Server:
         listen, tls = self._config.listen, self._config.grpc_security.tls
         require_client = tls is not None and tls.client_auth is not ssl.CERT_NONE
-        server = broker_server(*guards, connections_max=grpc_connections_max())
+        server = broker_server(
+            *guards, connections_max=grpc_connections_max(), setup_timeout_ms=self._config.network.setup_timeout_ms
+        )
         try:
             self.port = open_port(server, str(listen), certificates, require_client=require_client)
         except RuntimeError as error:

@@ -85,13 +85,13 @@ class GrpcLimits:
     login_seconds_max: float = _LOGIN_SECONDS_MAX
 
     @classmethod
-    def from_values(cls, values: ConfigValues, *, is_for_nodes: bool) -> GrpcLimits:
+    def from_values(cls, values: ConfigValues, *, is_for_nodes: bool, **fields: float) -> GrpcLimits:
         """Reads these settings of a file. If other brokers use the listener, no limit must keep followers out."""
         if is_for_nodes:
-            return build(cls, values)
+            return build(cls, values, **fields)
         given = view(KafkaConfig, values)
         per_ip_max = None if given.connections_per_ip_max == _INT_MAX else given.connections_per_ip_max
-        return build(cls, values, connections_per_ip_max=per_ip_max, per_ip_overrides=given.per_ip_overrides)
+        return build(cls, values, connections_per_ip_max=per_ip_max, per_ip_overrides=given.per_ip_overrides, **fields)
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,7 +46,7 @@ from .log.disks.opening import open_log_dirs
 from .log.folder.config import LogManagerConfig
 from .log.folder.manager import OnProgress
 from .membership.client import CONTROLLERS_BEHIND, ControllerClient
-from .membership.cut_off import CutOffWatch
+from .membership.cut_off import CUT_OFF
 from .membership.file_settings import FileSettings
 from .membership.lifecycle import REGISTRATION_TIMEOUT_MS, BrokerState
 from .membership.metadata_store import read_position
@@ -219,12 +219,10 @@ class BrokerServer:
             await self._faults.start(components, self._clock)
         await self._grpc.start()
         if self._kafka is not None:
+            self._kafka.limits.is_cut_off = components.cut_off.is_cut_off
             await self._kafka.serve(components.kafka_context)
-        self._cut_off = CutOffWatch(
-            config.node_id, lambda: components.lifecycle.silent_s, components.image, config.network
-        )
         self._watching += (
-            asyncio.create_task(self._cut_off.run(), name="cut-off-watch"),
+            asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),
             asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
             asyncio.create_task(
                 components.connections.run(config.listen.host, self._grpc.port), name="connection-watch"
@@ -235,6 +233,14 @@ class BrokerServer:
         self._grpc.health.set_serving(True)
         components.stall_watch.start()
         components.lifecycle.ready_to_unfence()
+
+    def _cut_off_changed(self, is_cut_off: bool) -> None:
+        """Closing the connections also ends what waits on them, such as fetches, joins and streams of jobs."""
+        self._grpc.health.set_serving(not is_cut_off)
+        if is_cut_off:
+            self.components.connections.expel_all(CUT_OFF)
+            for connection in () if self._kafka is None else tuple(self._kafka.limits.connections):
+                connection.abort(CUT_OFF)
 
     async def _await_brokers(self, count: int) -> None:
         """Waits until this many brokers are active, so that the starter of a local cluster need not poll them."""
@@ -265,7 +271,7 @@ class BrokerServer:
         image, broker_id = components.metadata.image, self._config.node_id
         if not image.is_active(broker_id):
             return "the controllers have fenced the broker"
-        if self._cut_off.is_cut_off:
+        if components.cut_off.is_cut_off():
             return f"the broker is cut off: it has heard no active controller for {components.lifecycle.silent_s:.0f} s"
         if not self._workers.are_serving:
             return "workers are starting: they load their logs or wait for the controllers"

@@ -50,7 +50,7 @@ class CommonArguments(SecurityArguments, total=False):
     client_id: Annotated[str, _text("klamm")]
     """The name of the client for the brokers."""
     request_timeout_ms: Annotated[int, _integer(30_000, least=1)]
-    """How long to wait for the response to a request."""
+    """How long to wait for the response to a request. Opening a connection may take a sixth of it, and at least 5 s."""
 
 
 class _RecordClientArguments(CommonArguments, total=False):

@@ -57,8 +57,9 @@ logger = logging.getLogger(__name__)
 PROPOSALS_MAX: Final = 1_000
 """Limit of commands in progress. More are rejected, so that memory stays bounded if the quorum is stuck."""
 PROPOSE_TIMEOUT_MS: Final = 2_000
+"""For commands whose response is not needed: they are committed even if that takes longer."""
 PROPOSE_TIMEOUT_MS_MAX: Final = 30_000
-BECOME_TIMEOUT_MS: Final = 1_000
+"""For the others. A leader that cannot reach a majority steps down sooner, which ends their wait."""
 _COMMITS_TIMED: Final = 100
 
 VOTER_CHANGES: Final = frozenset({"add_controller", "remove_controller"})
@@ -320,7 +321,7 @@ class ActiveController:
             command.time_ms = self._clock.wall_ms()
             command.seed = secrets.randbits(64)
             try:
-                result = await self._raft.propose(command.SerializeToString(), timeout_ms=BECOME_TIMEOUT_MS)
+                result = await self._raft.propose(command.SerializeToString(), timeout_ms=PROPOSE_TIMEOUT_MS_MAX)
             except NotRaftLeaderError:
                 return
             except OutcomeUnknownError:
@@ -343,7 +344,7 @@ class ActiveController:
 
     async def _commit_barrier(self) -> bool:
         try:
-            await self._raft.propose(b"", timeout_ms=PROPOSE_TIMEOUT_MS)
+            await self._raft.propose(b"", timeout_ms=PROPOSE_TIMEOUT_MS_MAX)
         except (NotRaftLeaderError, OutcomeUnknownError):
             return False
         return True

@@ -216,9 +216,10 @@ def _participants(response: DescribeQuorumResponse, responses: Responses, node_i
 
 async def ask(address: Address, network: NodeNetwork) -> DescribeQuorumResponse | None:
     """The answer of the controller there; None if there is none."""
+    timeout_s = network.setup_timeout_ms / 1000 + RESPONSE_SECONDS
     async with raft_channel(address_of(address.host, address.port), network) as channel:
         try:
-            response = await ControllerStub(channel).DescribeQuorum(DescribeQuorumRequest(), timeout=RESPONSE_SECONDS)
+            response = await ControllerStub(channel).DescribeQuorum(DescribeQuorumRequest(), timeout=timeout_s)
         except grpc.aio.AioRpcError:
             return None
     return response if isinstance(response, DescribeQuorumResponse) else None

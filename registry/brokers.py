@@ -24,8 +24,7 @@ from ..proto.errors import (
 )
 from ..proto.identifiers import RIGHTS_PER_REQUEST_MAX
 
-_CALL_MS_MAX: Final = 5_000
-_ATTEMPT_MS_MAX: Final = 2_000
+_ATTEMPT_MS: Final = 2_000
 
 
 class Caller(NamedTuple):
@@ -141,10 +140,11 @@ class Brokers:
 
 
 async def _ask(cluster: ClusterClient, request: DescribeRightsRequest) -> DescribeRightsResponse:
+    timeout_ms = 2 * cluster.channels.setup_timeout_ms  # it may have to connect and to log in
     try:
-        async with asyncio.timeout(2 * _CALL_MS_MAX / 1000):  # the search for a live broker has no limit of its own
+        async with asyncio.timeout(timeout_ms / 1000):  # the search for a live broker has no limit of its own
             response: DescribeRightsResponse = await cluster.call_any(
-                "DescribeRights", request, _CALL_MS_MAX, attempt_ms=_ATTEMPT_MS_MAX
+                "DescribeRights", request, timeout_ms, attempt_ms=_ATTEMPT_MS
             )
     except TimeoutError:
         raise NodeNotReadyError("no broker responds") from None

@@ -21,6 +21,7 @@ from ..client import (
     TopicPartition,
     UnknownTopicOrPartitionError,
 )
+from ..transport.timeouts import GrowingTimeouts
 from .log import LogError, LogInfo, LogRecord, UnusableTopicError
 from .records import CLEANUP_HEADERS
 
@@ -61,6 +62,7 @@ class ClusterLog:
             max_block_ms=_ATTEMPT_MS,
             delivery_timeout_ms=_ATTEMPT_MS,
         )
+        self._timeouts = GrowingTimeouts()
         self._topic_id = ""
         self._position: int | None = None
         self._loss: str | None = None
@@ -83,7 +85,8 @@ class ClusterLog:
     async def end_offset(self) -> int:
         """See `Log`."""
         async with self._errors():
-            return (await self._consumer.end_offsets([self._partition], _ATTEMPT_MS))[self._partition]
+            with self._timeouts.attempt(None, _ATTEMPT_MS) as attempt:
+                return (await self._consumer.end_offsets([self._partition], attempt.timeout_ms))[self._partition]
 
     async def read(self, offset: int) -> tuple[Sequence[LogRecord], int]:
         """See `Log`."""

@@ -23,7 +23,7 @@ from ..proto.errors import ERROR_CODE_KEY
 from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX, RECORD_BATCH_BYTES_MAX
 from .login_metadata import METADATA_BYTES_MAX
 from .node_identity import NodeRole
-from .node_network import TCP, NodeNetwork
+from .node_network import SETUP_TIMEOUT_MS, TCP, NodeNetwork
 from .tls.certificates import Certificates, TlsStores
 
 if TYPE_CHECKING:
@@ -47,17 +47,12 @@ _CHANNEL: Final[Options] = (
     ("grpc.enable_http_proxy", 0),
 )
 
-# A server that comes back must be found within tens of ms, not after gRPC's default of 1 to 120 seconds. The minimum
-# is also the time that one attempt to connect may take, and a busy machine needs more than 50 ms.
-_FAST_RECONNECT: Final[Options] = (
-    ("grpc.initial_reconnect_backoff_ms", 50),
-    ("grpc.min_reconnect_backoff_ms", 1_000),
-    ("grpc.max_reconnect_backoff_ms", 250),
-)
+# A server that comes back must be found within tens of ms, not after gRPC's default of 1 to 120 seconds.
+_FAST_RECONNECT: Final[Options] = (("grpc.initial_reconnect_backoff_ms", 50), ("grpc.max_reconnect_backoff_ms", 250))
 
 # A connection may die silently, for example when a firewall forgets it. TCP alone would notice after a quarter of an
-# hour. The timeout is also TCP's user timeout.
-_KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 5_000))
+# hour.
+_KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", 10_000),)
 _PINGS_UNLIMITED: Final[Options] = (("grpc.http2.max_pings_without_data", 0),)
 
 CLIENT_OPTIONS: Final[Options] = (
@@ -77,18 +72,15 @@ _REPLICA_OPTIONS: Final[Options] = (
     # Each stream has its own connection, and the fetcher decides when to try again.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 2_000),
-    ("grpc.min_reconnect_backoff_ms", 2_000),
     ("grpc.max_reconnect_backoff_ms", 2_000),
 )
 _RAFT_OPTIONS: Final[Options] = (
     *_CHANNEL,
     # Without pings, gRPC would retry a connection through a network that swallows packets less and less often.
     ("grpc.keepalive_time_ms", 5_000),
-    ("grpc.keepalive_timeout_ms", 3_000),
     *_PINGS_UNLIMITED,
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 50),
-    ("grpc.min_reconnect_backoff_ms", 500),
     ("grpc.max_reconnect_backoff_ms", 1_000),
 )
 _OBSERVER_OPTIONS: Final[Options] = (
@@ -104,8 +96,6 @@ _SERVER: Final[Options] = (
     ("grpc.max_send_message_length", _RESPONSE_BYTES_MAX),
     ("grpc.max_receive_message_length", GRPC_MESSAGE_BYTES_MAX),
     ("grpc.so_reuseport", 0),  # a port in use is an error, never a port shared
-    # gRPC's default is two minutes, in which each silent connection takes a file descriptor.
-    ("grpc.server_handshake_timeout_ms", 10_000),
     # Peers ping every few seconds to notice a dead connection. Only a flood of pings ends the connection.
     ("grpc.http2.min_ping_interval_without_data_ms", 1_000),
     ("grpc.http2.max_ping_strikes", 100),
@@ -127,11 +117,24 @@ _BROKER_SERVER: Final[Options] = (
 )
 
 
+def _timeouts(setup_timeout_ms: int) -> Options:
+    """The options that depend on the round trip, for channels and servers. gRPC lets none of them grow."""
+    return (
+        ("grpc.min_reconnect_backoff_ms", setup_timeout_ms),  # despite its name, the time of one attempt to connect
+        ("grpc.keepalive_timeout_ms", setup_timeout_ms),  # also TCP's user timeout
+        # gRPC's default is two minutes, in which each silent connection takes a file descriptor.
+        ("grpc.server_handshake_timeout_ms", 2 * setup_timeout_ms),
+    )
+
+
 def client_channel(
-    address: str, *more_options: tuple[str, Any], certificates: Certificates | None = None
+    address: str,
+    *more_options: tuple[str, Any],
+    certificates: Certificates | None = None,
+    setup_timeout_ms: int = SETUP_TIMEOUT_MS,
 ) -> grpc.aio.Channel:
     """With `certificates` it uses TLS, and checks the name of the host."""
-    return _open(address, (*CLIENT_OPTIONS, *more_options), certificates)
+    return _open(address, (*CLIENT_OPTIONS, *_timeouts(setup_timeout_ms), *more_options), certificates)
 
 
 def controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
@@ -140,7 +143,7 @@ def controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Cha
 
 def blocking_controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:
     """Reads no file, and keeps the certificates that it was opened with."""
-    options = (*_CONTROLLER_OPTIONS, ("grpc.use_local_subchannel_pool", 1))
+    options = (*_CONTROLLER_OPTIONS, *_timeouts(network.setup_timeout_ms), ("grpc.use_local_subchannel_pool", 1))
     protection = network.protections.get(NodeRole.CONTROLLER)
     certificates = network.certificates if protection is None else protection.certificates
     if certificates is None:
@@ -171,7 +174,7 @@ def observer_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:
 def _to_node(address: str, network: NodeNetwork, called: NodeRole, options: Options) -> grpc.aio.Channel:
     protection = network.protections.get(called)
     certificates = network.certificates if protection is None else protection.certificates
-    return _open(network.target(address), options, certificates, protection)
+    return _open(network.target(address), (*options, *_timeouts(network.setup_timeout_ms)), certificates, protection)
 
 
 def _open(
@@ -194,12 +197,16 @@ def _expecting(name: str | None, options: Options) -> Options:
     return options if name is None else (*options, ("grpc.ssl_target_name_override", name))
 
 
-def broker_server(*interceptors: grpc.aio.ServerInterceptor, connections_max: int | None = None) -> grpc.aio.Server:
+def broker_server(
+    *interceptors: grpc.aio.ServerInterceptor,
+    connections_max: int | None = None,
+    setup_timeout_ms: int = SETUP_TIMEOUT_MS,
+) -> grpc.aio.Server:
     """Returns a broker's server for clients. It closes further connections at once, as all servers here do."""
     limits = (("grpc.max_concurrent_streams", _CLIENT_STREAMS_MAX), ("grpc.max_metadata_size", METADATA_BYTES_MAX))
     return grpc.aio.server(
         interceptors=interceptors,
-        options=(*_BROKER_SERVER, *limits, *_limit(connections_max)),
+        options=(*_BROKER_SERVER, *_timeouts(setup_timeout_ms), *limits, *_limit(connections_max)),
         maximum_concurrent_rpcs=CLIENT_CALLS_MAX,
     )
 
@@ -226,7 +233,7 @@ def _node_server(network: NodeNetwork, role: NodeRole, options: Options) -> grpc
         interceptors = (NodeGuard(network.cluster, network.protections.get(role)),)
     return grpc.aio.server(
         interceptors=interceptors,
-        options=(*options, ("grpc.max_concurrent_streams", _NODE_STREAMS_MAX)),
+        options=(*options, *_timeouts(network.setup_timeout_ms), ("grpc.max_concurrent_streams", _NODE_STREAMS_MAX)),
         maximum_concurrent_rpcs=NODE_CALLS_MAX,
     )
 

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
 AWAITED_BROKERS_VARIABLE: Final = "KLAMM_AWAITED_BROKERS"
 """Set to N for the nodes of a new local cluster: a broker then says READY only once brokers 1 to N are unfenced."""
+SETUP_TIMEOUT_MS: Final = 5_000
+"""The default time for opening a connection. With TLS, that takes three or four round trips."""
 PATH_BYTES_MAX: Final = 100
 """Linux allows 107 bytes for the path of a socket, macOS 103."""
 _PORT_MAX: Final = 65_535
@@ -51,6 +53,7 @@ class NodeNetwork:
     cluster: str = ""  # the name of the cluster in the certificates
     # Without sockets and certificates: by the role that is called.
     protections: Mapping[NodeRole, NodeProtection] = field(default_factory=dict, hash=False)
+    setup_timeout_ms: int = SETUP_TIMEOUT_MS
 
     @property
     def is_closed(self) -> bool:

@@ -9,6 +9,7 @@ from typing import Final
 
 from ...cluster.image import MetadataImage
 from ...proto.command_pb2 import Command, CreateTopicsCommand
+from ...transport.timeouts import GrowingTimeouts
 from .state_topic import Submit
 
 _ASK_TIMEOUT_MS: Final = 5_000
@@ -26,6 +27,7 @@ class MetadataRefresh:
         self._answered = 0
         self._is_current = True
         self._asking = asyncio.Lock()
+        self._timeouts = GrowingTimeouts()
 
     async def wait(self) -> bool:
         """True once this broker has all metadata that were committed before the call. False: it cannot find out now."""
@@ -35,7 +37,8 @@ class MetadataRefresh:
             if number > self._answered:
                 waiting = self._waited
                 nothing = Command(create_topics=CreateTopicsCommand(validate_only=True))
-                response = await self._submit(nothing, _ASK_TIMEOUT_MS)
+                with self._timeouts.attempt(None, _ASK_TIMEOUT_MS) as attempt:
+                    response = await self._submit(nothing, attempt.timeout_ms)
                 self._is_current = response.error_code == 0 and self._image().end_offset >= response.metadata_end_offset
                 self._answered = waiting
             return self._is_current

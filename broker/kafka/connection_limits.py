@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
+from collections.abc import Callable
 from typing import Final, Protocol
 
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.security.acls import normal_host
 from ...cluster.security.rates import SampledRate
 from ..listeners import KafkaConfig
+from ..membership.cut_off import CUT_OFF
 from .outbox import UnsentResponses
 
 logger = logging.getLogger(__name__)
@@ -82,6 +84,7 @@ class ConnectionLimits:
         self._sweep: asyncio.TimerHandle | None = None
         self._relief: asyncio.Handle | None = None
         self._is_stopped = False
+        self.is_cut_off: Callable[[], bool] = lambda: False
 
     def reconfigure(self, config: KafkaConfig) -> None:
         """Takes new limits for new connections. As in Kafka, those that are open stay."""
@@ -124,6 +127,8 @@ class ConnectionLimits:
         """The reason to close a connection from this host. `more` are on their way, and `opened` does not know them."""
         if self._is_stopped:
             return "the broker is shutting down"
+        if self.is_cut_off():
+            return CUT_OFF
         if len(self.connections) + more > self._config.connections_max:
             return f"max.connections is {self._config.connections_max}"
         overrides, per_ip_max = self._config.per_ip_overrides, self._config.connections_per_ip_max

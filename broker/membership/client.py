@@ -29,6 +29,7 @@ from ...proto.metadata_pb2 import MetadataPosition
 from ...transport.cancellation import end_tasks
 from ...transport.channels import address_of, controller_channel
 from ...transport.node_network import TCP, NodeNetwork
+from ...transport.timeouts import GrowingTimeouts
 
 if TYPE_CHECKING:
     from ...proto.controller_pb2_grpc import ControllerAsyncStub  # exists only for type checkers
@@ -37,7 +38,8 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-PROBE_TIMEOUT_MS: Final = 300
+SEARCH_ROUND_MS: Final = 300
+"""How long a round of the search waits for a controller that may hang. A later response counts in a later round."""
 NEWER_CLAIM_WAIT_MS: Final = 100
 """How long to wait for a claim to a newer epoch, once the newest known one is claimed. It must be short: after losing
 its connection, a broker is fenced unless it is back within the controllers' `broker.crash.grace.ms`."""
@@ -50,6 +52,7 @@ FIRST_SEARCH_ROUNDS: Final = 20
 RETRY_PAUSE_MS: Final = 20
 RETRY_PAUSE_MS_MAX: Final = 400
 ATTEMPT_TIMEOUT_MS: Final = 3_000
+"""At first; it grows."""
 CONTROLLERS_BEHIND: Final = "the controllers lack metadata that a broker has seen; stop them, and run `klamm recover`"
 _WHO_IS_ACTIVE: Final = DescribeQuorumRequest(without_problems=True)
 
@@ -91,6 +94,7 @@ class ControllerLink:
         self._channel = controller_channel(self.address, network)
         self.stub: Final[ControllerAsyncStub] = ControllerStub(self._channel)
         self.refusal = ""  # why this controller does not talk to this broker
+        self.round_trip_ms = 0  # of the last question that it has answered
 
     async def close(self) -> None:
         """Closes the channel, and cancels all calls in progress."""
@@ -104,6 +108,9 @@ class ActiveController:
     controller_id: NodeId
     controller_epoch: ControllerEpoch
     link: ControllerLink
+
+
+_Probes = dict[ControllerLink, asyncio.Task[DescribeQuorumResponse | None]]
 
 
 class ControllerClient:
@@ -121,6 +128,7 @@ class ControllerClient:
         self._epoch_seen = 0
         self._changed = asyncio.Event()
         self._search: asyncio.Task[None] | None = None
+        self._timeouts = GrowingTimeouts()
         self._closed = False
         self.cluster_id_expected = ""
         """Set it once the cluster of this broker is known: controllers of others are ignored from then on. One that was
@@ -168,11 +176,10 @@ class ControllerClient:
             active = await self.active(timeout_ms=timeout_ms)
         except NodeNotReadyError:
             return None
-        attempt_ms = min(timeout_ms, ATTEMPT_TIMEOUT_MS)
         try:
-            response = await self.while_active(
-                active, _call(active.link.stub.Submit(command, timeout=attempt_ms / 1000))
-            )
+            with self._timeouts.attempt((active.link, command.WhichOneof("command")), ATTEMPT_TIMEOUT_MS) as attempt:
+                call = active.link.stub.Submit(command, timeout=min(timeout_ms, attempt.timeout_ms) / 1000)
+                response = await self.while_active(active, _call(call))
         except ControllerReplacedError:
             return None
         except grpc.aio.AioRpcError as error:
@@ -226,7 +233,7 @@ class ControllerClient:
     async def _ask_for_cluster_id(self, expected: str) -> str | None:
         """Asks all controllers in parallel, and returns the first id. Another than the expected one must wait."""
         other = None
-        probes = [asyncio.create_task(_probe(link, PROBE_TIMEOUT_MS)) for link in self._links.values()]
+        probes = [asyncio.create_task(self._probe(link, ATTEMPT_TIMEOUT_MS)) for link in self._links.values()]
         try:
             for probe in asyncio.as_completed(probes):
                 response = await probe
@@ -322,14 +329,15 @@ class ControllerClient:
 
     async def _find_active(self) -> None:
         rounds = -FIRST_SEARCH_ROUNDS if self._network.socket_dir is not None and not self._epoch_seen else 0
-        while True:
-            found = await self._ask_all()
-            if found is not None:
-                break
-            rounds += 1
-            slow = max(0, rounds - SEARCH_ROUNDS_FAST)
-            pause_ms = min(SEARCH_PAUSE_MS * (1 + slow), SEARCH_PAUSE_MS_MAX) if rounds > 0 else FIRST_SEARCH_PAUSE_MS
-            await asyncio.sleep(jittered(pause_ms) / 1000)
+        probes: _Probes = {}
+        try:
+            while (found := await self._ask_all(probes)) is None:
+                rounds += 1
+                pause_ms = min(SEARCH_PAUSE_MS * (1 + max(0, rounds - SEARCH_ROUNDS_FAST)), SEARCH_PAUSE_MS_MAX)
+                await asyncio.sleep(jittered(pause_ms if rounds > 0 else FIRST_SEARCH_PAUSE_MS) / 1000)
+        finally:
+            for probe in probes.values():
+                probe.cancel()
         current = self._active  # not None if it was only suspected
         if current is not None and current.controller_epoch >= found.controller_epoch:
             return
@@ -343,43 +351,35 @@ class ControllerClient:
         )
         self._wake()
 
-    async def _ask_all(self) -> ActiveController | None:
-        """Asks all controllers in parallel which of them is active.
+    async def _ask_all(self, probes: _Probes) -> ActiveController | None:
+        """Asks all controllers in parallel which of them is active. `probes` keeps the questions that are still open.
 
         A controller that claims a newer epoch than any known so far wins at once. Otherwise the newest claim wins when
         all have answered, because a controller that was cut off may not know yet that it was replaced. If the newest
         known epoch is claimed, the wait is short: that controller is probably still active, and another one may hang.
         """
         best: ActiveController | None = None
-        links = [link for link in self._links.values() if not self._network.lacks_socket(link.address)]
-        probes = {asyncio.create_task(self._ask(link, PROBE_TIMEOUT_MS)): link for link in links}
-        pending: set[asyncio.Task[DescribeQuorumResponse | None]] = set(probes)
-        try:
-            while pending:
-                is_known = best is not None and best.controller_epoch == self._epoch_seen
-                done, pending = await asyncio.wait(
-                    pending,
-                    timeout=NEWER_CLAIM_WAIT_MS / 1000 if is_known else None,
-                    return_when=asyncio.FIRST_COMPLETED,
-                )
-                if not done:
-                    break
-                for probe in done:
-                    response = probe.result()
-                    if response is None:
-                        continue
-                    self.learn((node.host, node.port) for node in response.nodes)
-                    if not response.ready or response.active_controller_id != response.controller_id:
-                        continue
-                    if best is None or response.controller_epoch > best.controller_epoch:
-                        best = ActiveController(
-                            NodeId(response.controller_id), ControllerEpoch(response.controller_epoch), probes[probe]
-                        )
-                if best is not None and best.controller_epoch > self._epoch_seen:
-                    break
-        finally:
-            for probe in pending:
-                probe.cancel()
+        for link in self._links.values():
+            if link not in probes and not self._network.lacks_socket(link.address):
+                probes[link] = asyncio.create_task(self._ask(link, ATTEMPT_TIMEOUT_MS))
+        now_s = asyncio.get_running_loop().time
+        ends_s = now_s() + SEARCH_ROUND_MS / 1000
+        while probes and (best is None or best.controller_epoch <= self._epoch_seen):
+            is_known = best is not None and best.controller_epoch == self._epoch_seen
+            wait_s = NEWER_CLAIM_WAIT_MS / 1000 if is_known else max(0.0, ends_s - now_s())
+            if not (await asyncio.wait(probes.values(), timeout=wait_s, return_when=asyncio.FIRST_COMPLETED))[0]:
+                break
+            for link in [link for link, probe in probes.items() if probe.done()]:
+                response = probes.pop(link).result()
+                if response is None:
+                    continue
+                self.learn((node.host, node.port) for node in response.nodes)
+                if not response.ready or response.active_controller_id != response.controller_id:
+                    continue
+                if best is None or response.controller_epoch > best.controller_epoch:
+                    best = ActiveController(
+                        NodeId(response.controller_id), ControllerEpoch(response.controller_epoch), link
+                    )
         return best
 
     async def _ask(
@@ -388,7 +388,7 @@ class ControllerClient:
         """The answer of a controller, or None if there is none, or if it belongs to another cluster."""
         seen = self.seen if self.seen.end_offset else None
         request = DescribeQuorumRequest(without_problems=not with_problems, broker_id=self._broker_id, seen=seen)
-        response = await _probe(link, timeout_ms, request)
+        response = await self._probe(link, timeout_ms, request)
         if response is None or (response.cluster_id and self.cluster_id_expected not in ("", response.cluster_id)):
             return None
         if response.is_behind and self._active is None:
@@ -397,6 +397,21 @@ class ControllerClient:
                 self.on_behind()
             self._behind = link
         return response
+
+    async def _probe(
+        self, link: ControllerLink, timeout_ms: int, request: DescribeQuorumRequest = _WHO_IS_ACTIVE
+    ) -> DescribeQuorumResponse | None:
+        """`timeout_ms` grows if this controller is known to be slow, or keeps missing it."""
+        try:
+            with self._timeouts.attempt((link, timeout_ms), max(timeout_ms, 2 * link.round_trip_ms)) as attempt:
+                response = await link.stub.DescribeQuorum(request, timeout=attempt.timeout_ms / 1000)
+            link.round_trip_ms = attempt.took_ms()
+            return response
+        except grpc.aio.AioRpcError as error:
+            logger.debug("controller_probe_failed address=%s error=%s", link.address, error.code().name)
+            if error.code() is grpc.StatusCode.PERMISSION_DENIED:
+                link.refusal = error.details() or ""
+            return None
 
     def learn(self, addresses: Iterable[tuple[str, int]]) -> None:
         """Notes where controllers are, so that this broker finds them when the active one is gone."""
@@ -427,15 +442,3 @@ def jittered(milliseconds: int) -> int:
 
 async def _call(call: grpc.aio.UnaryUnaryCall[Any, T]) -> T:
     return await call
-
-
-async def _probe(
-    link: ControllerLink, timeout_ms: int, request: DescribeQuorumRequest = _WHO_IS_ACTIVE
-) -> DescribeQuorumResponse | None:
-    try:
-        return await link.stub.DescribeQuorum(request, timeout=timeout_ms / 1000)
-    except grpc.aio.AioRpcError as error:
-        logger.debug("controller_probe_failed address=%s error=%s", link.address, error.code().name)
-        if error.code() is grpc.StatusCode.PERMISSION_DENIED:
-            link.refusal = error.details() or ""
-        return None

@@ -109,6 +109,8 @@ class BrokerLifecycle:
         self._fill_heartbeat = fill_heartbeat
         self.full_brokers: frozenset[BrokerId] = frozenset()
         """Brokers whose disks are full, as the active controller has last told."""
+        self.session_timeout_ms = 0
+        """That of the active controller; 0 until it has responded."""
         self.last_heartbeat: SentHeartbeat | None = None
         """Other threads may read this."""
         self._registration: Registration | None = None
@@ -300,6 +302,7 @@ class BrokerLifecycle:
 
     def _keep_within(self, session_timeout_ms: int) -> None:
         """Shortens the heartbeat interval if it is too long for the session time-out, which would fence this broker."""
+        self.session_timeout_ms = session_timeout_ms
         longest_ms = session_timeout_ms // _HEARTBEATS_PER_SESSION
         if 0 < longest_ms < self._interval_ms:
             logger.warning(

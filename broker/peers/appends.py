@@ -125,14 +125,16 @@ class _Append:
         header = self.header.replace(
             producer_id=producer.producer_id, producer_epoch=0, base_sequence=producer.next_sequence
         )
-        timeout_ms = min(self.retries.left_ms, ATTEMPT_MS)
+        attempt = self._routing.timeouts.attempt(self.partition, ATTEMPT_MS)
+        timeout_ms = min(self.retries.left_ms, attempt.timeout_ms)
         append = ForwardedAppend(
             partition=ForwardedPartition(topic=topic.name, topic_id=topic.topic_id.bytes, partition=number),
             batch=signed_batch(header, self._records),
             timeout_ms=timeout_ms,
         )
         try:
-            return (await ask(link, ForwardedRequest(append=append), timeout_ms)).base_offset
+            with attempt:
+                return (await ask(link, ForwardedRequest(append=append), timeout_ms)).base_offset
         except KafkaError as error:
             is_unforeseen = error.error_code is ErrorCode.UNKNOWN_SERVER_ERROR
             if is_unforeseen or (error.retriable and error.error_code not in _REFUSED_BEFORE_APPEND):

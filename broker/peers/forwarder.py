@@ -89,7 +89,8 @@ class Forwarder:
             self._routing.topic_with(request.topic, request.partition)
             try:
                 link = self._routing.to_leader(request.topic, request.partition)
-                response = await ask(link, forwarded, ATTEMPT_MS)
+                with self._routing.timeouts.attempt((request.topic, request.partition), ATTEMPT_MS) as attempt:
+                    response = await ask(link, forwarded, attempt.timeout_ms)
                 if response.too_large_bytes:
                     raise TooLargeError(response.too_large_bytes)
                 return response.read

@@ -9,10 +9,11 @@ from typing import Final
 from ...cluster.image import MetadataImage, TopicImage
 from ...proto.errors import KafkaError, LeaderNotAvailableError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicIdPartition
+from ...transport.timeouts import GrowingTimeouts
 from .links import Link, Links
 
 ATTEMPT_MS: Final = 5_000
-"""After this time without a response, the request goes to whichever broker leads by then."""
+"""After this time without a response, the request goes to whichever broker leads by then. It grows."""
 _FIRST_PAUSE_MS: Final = 10
 _PAUSE_MS_MAX: Final = 250
 
@@ -56,6 +57,7 @@ class Routing:
     def __init__(self, image: Callable[[], MetadataImage], links: Links) -> None:
         self._image = image
         self._links = links
+        self.timeouts: Final = GrowingTimeouts()
 
     def topic_of(self, partition: TopicIdPartition) -> TopicImage:
         """:raises UnknownTopicOrPartitionError: the topic was deleted, or never had this partition."""

@@ -56,6 +56,7 @@ class ConnectionWatch:
         self._sockets: dict[SocketId, _Connection | None] = {}  # oldest first; None: it is not of this port
         self._welcome: set[str] = set()  # peers with a login since the last look
         self._expelled: set[str] = set()  # peers, until the next look
+        self._why_all_expelled = ""  # until the next look
         self._reconfigured = asyncio.Event()
         self._address: Address | None = None  # of the listener, once it runs
 
@@ -66,7 +67,7 @@ class ConnectionWatch:
         return (
             self._has_logins
             or limits.connections_per_ip_max is not None
-            or bool(limits.per_ip_overrides or self._expelled)
+            or bool(limits.per_ip_overrides or self._expelled or self._why_all_expelled)
         )
 
     def reconfigure(self, limits: GrpcLimits) -> None:
@@ -83,6 +84,11 @@ class ConnectionWatch:
         large response.
         """
         self._expelled.add(peer)
+        self._reconfigured.set()
+
+    def expel_all(self, reason: str) -> None:
+        """Closes all connections at the next look."""
+        self._why_all_expelled = reason
         self._reconfigured.set()
 
     async def run(self, host: str, port: int) -> None:
@@ -134,6 +140,7 @@ class ConnectionWatch:
         for socket_id, connection, reason in self._unwanted(welcome, expelled, now_s):
             self._log.info("grpc_connection_closed peer=%s:%d reason=%s", *connection.peer, reason)
             _shut_down(connection.descriptor, socket_id)
+        self._why_all_expelled = ""
 
     async def _find_sockets(self, listener: frozenset[Address], now_s: float) -> None:
         time_slice, open_now = TimeSlice(), set()
@@ -161,7 +168,9 @@ class ConnectionWatch:
         for socket_id, each in connections.items():
             host = each.peer[0]
             per_ip_max = limits.per_ip_overrides.get(host, limits.connections_per_ip_max)
-            if each.peer in expelled:
+            if self._why_all_expelled:
+                reason = self._why_all_expelled
+            elif each.peer in expelled:
                 reason = "it keeps calls open although their login has ended, or does not read a large response"
             elif each.is_unauthenticated and now_s - each.since_s >= limits.login_seconds_max:
                 reason = f"it has not logged in within {limits.login_seconds_max:g} s"

@@ -11,6 +11,7 @@ from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicIdPartition
 from ...proto.share_state_pb2 import SharePartitionResponse, ShareStateRequest
+from ...transport.timeouts import GrowingTimeouts
 from .snapshot_codec import decode_snapshot, encode_snapshot
 from .state_requests import AskBroker, answers_of, partition_request, requests_for
 from .stored_state import EncodedWrite, LoadedState, StateWrite
@@ -20,7 +21,7 @@ logger = logging.getLogger(__name__)
 _CALL_MS: Final = 5_000
 """No attempt begins later than this after the call."""
 _ATTEMPT_MS: Final = 3_000
-"""The timeout of one attempt. By then, a hung coordinator may have been replaced."""
+"""The timeout of one attempt, at first. By then, a hung coordinator may have been replaced."""
 _PAUSE_MS_MIN: Final = 10
 _PAUSE_MS_MAX: Final = 200
 _TRY_AGAIN: Final = frozenset(
@@ -42,6 +43,7 @@ class CoordinatorStore:
         self._ask = ask
         self._write_here = write_here
         self._clock = clock
+        self._timeouts = GrowingTimeouts()
 
     async def load(
         self, group_id: str, partition: TopicIdPartition, leader_epoch: LeaderEpoch
@@ -96,7 +98,8 @@ class CoordinatorStore:
         if broker_id is None:
             return None
         try:
-            answers = await answers_of(self._ask, broker_id, request, _ATTEMPT_MS)
+            with self._timeouts.attempt((broker_id, request.group_id, request.kind), _ATTEMPT_MS) as attempt:
+                answers = await answers_of(self._ask, broker_id, request, attempt.timeout_ms)
         except NetworkError as error:
             logger.debug("share_state_call_failed group=%s broker=%d error=%s", request.group_id, broker_id, error)
             return None

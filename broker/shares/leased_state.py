@@ -4,6 +4,10 @@ A later leader, a reset or a deletion ends its state epoch, and this broker may 
 only for a short time after the coordinator has last confirmed the epoch. A busy partition needs no request for that:
 its writes confirm it. The time counts from the request, and a successor lets it pass before it delivers anything. So a
 record that one leader has confirmed as accepted is not delivered by the other.
+
+A lease that is shorter than a confirmation takes would allow no delivery at all, so its length follows that time. The
+successor reads the length from the snapshot. That is why a longer lease counts only once it is stored, and a shorter
+one counts at once.
 """
 
 from __future__ import annotations
@@ -16,8 +20,9 @@ from typing import TYPE_CHECKING, Any, Final
 from ...cluster.process.bounded_log import BoundedLog
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch
+from ...transport.timeouts import TIMEOUT_MS_MAX
 from .share_partition import DeliveryRules, SharePartition
-from .stored_state import LoadedState, Snapshot, StateStore, StateWrite
+from .stored_state import LEASE_MS, LoadedState, Snapshot, StateStore, StateWrite
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
@@ -27,7 +32,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 _log = BoundedLog(logger)
 
-LEASE_MS: Final = 1_000
+_LEASE_ROUND_TRIPS: Final = 4
+"""A lease lasts for this many confirmations. It changes when it is off by a factor of two."""
 STORED_TIMEOUT_MS: Final = 8_000
 """How long an acknowledgement waits for its write. Some clients time out after 10 s."""
 _RETRY_MS_MIN: Final = 20
@@ -63,7 +69,8 @@ class LeasedState:
         self._asking: asyncio.Task[None] | None = None
         self._is_in_doubt = True
         self._lease_end_ms = 0
-        self._was_too_slow = False
+        self._lease_ms = LEASE_MS  # never longer than that of any snapshot that a successor may load
+        self._wanted_lease_ms = LEASE_MS  # that of the next write
         self._write_began_ms = 0
         self._pause_ms = 0
         self._unstored: list[tuple[int, int, asyncio.Future[ErrorCode]]] = []  # sequence and deadline, ascending
@@ -101,22 +108,26 @@ class LeasedState:
         error = await (self._check() if is_check else self._load(leader))
         now_ms = self._clock.monotonic_ms()
         if is_check and not error:
-            self._note_round_trip(leader, now_ms - began_ms)
+            self._note_round_trip(now_ms - began_ms)
         self._asking = None
         if error:
             self._is_in_doubt = True
             self._pause_ms = min(max(2 * self._pause_ms, _RETRY_MS_MIN), _RETRY_MS_MAX)
             self.retry_ms = now_ms + self._pause_ms
         else:
-            self._pause_ms, self.retry_ms, self._lease_end_ms = 0, 0, began_ms + LEASE_MS
+            self._pause_ms, self.retry_ms, self._lease_end_ms = 0, 0, began_ms + self._lease_ms
         self._changed()
 
-    def _note_round_trip(self, leader: LeaderReplica, took_ms: int) -> None:
-        """Warns if a confirmation took longer than the lease, because members then get no records and no error."""
-        if took_ms > LEASE_MS and not self._was_too_slow:
-            line = "share_coordinator_too_slow group=%r partition=%s took_ms=%d limit_ms=%d effect=no_deliveries"
-            _log.warning(line, self._group_id, leader, took_ms, LEASE_MS)
-        self._was_too_slow = took_ms > LEASE_MS
+    def _note_round_trip(self, took_ms: int) -> None:
+        """Changes the length of the lease if it does not suit a confirmation that took this long."""
+        needed_ms, before_ms = min(_LEASE_ROUND_TRIPS * took_ms, TIMEOUT_MS_MAX), self._wanted_lease_ms
+        wanted_ms = max(needed_ms, LEASE_MS)
+        if self.core is None or wanted_ms == before_ms or before_ms <= 2 * needed_ms <= 4 * before_ms:
+            return
+        _log.info("share_lease_changed group=%r partition=%s lease_ms=%d", self._group_id, self._partition, wanted_ms)
+        self._wanted_lease_ms, self._lease_ms = wanted_ms, min(self._lease_ms, wanted_ms)
+        self._lease_end_ms = min(self._lease_end_ms, self._clock.monotonic_ms() + wanted_ms)
+        self.core.store_again()  # with a new sequence, because the coordinator ignores a write that it has had
 
     async def _check(self) -> ErrorCode:
         error = await self._store.check(self._group_id, self._partition.topic_id_partition, self.state_epoch)
@@ -135,7 +146,7 @@ class LeasedState:
             await self._refresh_metadata()
         core = SharePartition(loaded.snapshot, self.rules)
         if 0 <= used_in < leader.leader_epoch:
-            await asyncio.sleep(LEASE_MS / 1000)
+            await asyncio.sleep(loaded.snapshot.lease_ms / 1000)
             core.configure(self.rules)
             core.store_again()  # with this leader's epoch, so that its next load need not wait
         end_offset = end_of_known_records(self._partition, loaded.snapshot)
@@ -148,6 +159,7 @@ class LeasedState:
             )
             core.truncate(end_offset)
             core.configure(self.rules)
+        self._lease_ms = self._wanted_lease_ms = LEASE_MS
         self.core, self.state_epoch, self.error = core, loaded.state_epoch, ErrorCode.NONE
         return ErrorCode.NONE
 
@@ -170,7 +182,7 @@ class LeasedState:
             return None
         self._write_began_ms = self._clock.monotonic_ms()
         sequence, snapshot = found
-        snapshot = Snapshot(snapshot.start_offset, snapshot.ranges, leader.leader_epoch)
+        snapshot = Snapshot(snapshot.start_offset, snapshot.ranges, leader.leader_epoch, lease_ms=self._wanted_lease_ms)
         return StateWrite(self._partition.topic_id_partition, self.state_epoch, sequence, snapshot)
 
     def written(self, write: StateWrite, error: ErrorCode) -> None:
@@ -178,7 +190,9 @@ class LeasedState:
             return
         if not error:
             self.core.stored(write.sequence)
-            self._lease_end_ms = max(self._lease_end_ms, self._write_began_ms + LEASE_MS)
+            self._lease_ms = min(write.snapshot.lease_ms, self._wanted_lease_ms)
+            self._lease_end_ms = max(self._lease_end_ms, self._write_began_ms + self._lease_ms)
+            self._note_round_trip(self._clock.monotonic_ms() - self._write_began_ms)
             self._answer(sum(sequence <= write.sequence for sequence, _, _ in self._unstored), error)
         elif error is ErrorCode.FENCED_LEADER_EPOCH:
             self.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -7,13 +7,14 @@ from itertools import starmap
 from typing import Final
 
 from ...proto.kafka_types import WireError
-from .stored_state import RecordState, Snapshot, StateRange
+from .stored_state import LEASE_MS, RecordState, Snapshot, StateRange
 
 RANGES_MAX: Final = 25_000
 """More than a leader ever has, and still less than half of the usual limit for a batch."""
 
 _START: Final = struct.Struct(">qii")
 _RANGE: Final = struct.Struct(">qqBh")
+_LEASE: Final = struct.Struct(">I")
 _STATES: Final = tuple(RecordState)
 _OFFSET_MAX: Final = 2**63 - 1
 _DELIVERY_COUNT_MAX: Final = 2**15 - 1
@@ -24,20 +25,23 @@ letter, which brokers write without a quota.
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
-    """Takes 16 bytes, and 19 more for each range."""
+    """Takes 16 bytes, 19 more for each range, and 4 at the end for a lease that is longer than usual."""
     start = _START.pack(snapshot.start_offset, snapshot.leader_epoch, snapshot.log_epoch)
-    return start + b"".join(starmap(_RANGE.pack, snapshot.ranges))
+    lease = _LEASE.pack(snapshot.lease_ms) if snapshot.lease_ms > LEASE_MS else b""
+    return start + b"".join(starmap(_RANGE.pack, snapshot.ranges)) + lease
 
 
 def decode_snapshot(data: bytes) -> Snapshot:
     """The bytes must have passed `check_snapshot`, or come from `encode_snapshot`."""
     start_offset, leader_epoch, log_epoch = _START.unpack_from(data)
-    ranges = _RANGE.iter_unpack(data[_START.size :])
+    end = len(data) - (len(data) - _START.size) % _RANGE.size
+    ranges = _RANGE.iter_unpack(data[_START.size : end])
     return Snapshot(
         start_offset,
         tuple(StateRange(first, last, _STATES[state], count) for first, last, state, count in ranges),
         leader_epoch,
         log_epoch,
+        _LEASE.unpack_from(data, end)[0] if end < len(data) else LEASE_MS,
     )
 
 
@@ -49,7 +53,7 @@ def used_by(data: bytes, leader_epoch: int) -> bytes:
 
 def check_snapshot(data: bytes) -> bytes:
     """Validates the bytes without decoding them, and returns them. :raises WireError: they are malformed."""
-    if len(data) < _START.size or (len(data) - _START.size) % _RANGE.size:
+    if len(data) < _START.size or (len(data) - _START.size) % _RANGE.size not in (0, _LEASE.size):
         raise WireError(f"a snapshot of {len(data)} bytes")
     if max(data[_START.size + 16 :: _RANGE.size], default=0) >= len(_STATES):
         raise WireError("a snapshot with an unknown state")

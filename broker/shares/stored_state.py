@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import IntEnum
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, LeaderEpoch, TopicIdPartition
+
+LEASE_MS: Final = 1_000
+"""The shortest lease of a leader, which is the one on a fast network (`leased_state.py`)."""
 
 
 class RecordState(IntEnum):
@@ -40,6 +43,7 @@ class Snapshot(NamedTuple):
     ranges: tuple[StateRange, ...] = ()  # ascending, without overlap, from the start offset on
     leader_epoch: int = NONE_ID  # of the last leader that has used it, as far as that is known
     log_epoch: int = NONE_ID  # until a leader writes: the leader epoch in which a join or a reset chose the offsets
+    lease_ms: int = LEASE_MS  # for how long that last leader may go on delivering after another one has loaded
 
 
 class LoadedState(NamedTuple):

@@ -32,6 +32,7 @@ from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, LeaderEpoch
 from ...proto.records.transaction_marker import TransactionMarker
+from ...transport.timeouts import GrowingTimeouts
 from ..replication.transactions.verification import AddedPartition
 from .marker_writer import EndedTransaction, MarkerWriter
 from .peers import Peers
@@ -41,7 +42,7 @@ logger = logging.getLogger(__name__)
 
 PARTITIONS_PER_REQUEST: Final = 1_000
 RESPONSE_TIMEOUT_MS: Final = 5_000
-"""Longer than a leader waits for its replicas."""
+"""Longer than a leader waits for its replicas. Both times grow."""
 PAUSE_MS: Final = 20
 PAUSE_MS_MAX: Final = 500
 _WARN_AFTER_ATTEMPTS: Final = 10
@@ -115,6 +116,7 @@ class LeaderMarkerSender:
         self._broker_id = broker_id
         self._writer = writer
         self._peers = peers
+        self._timeouts = GrowingTimeouts()
         self._image = MetadataImage.empty()
         self._deliveries: dict[_Delivery, None] = {}
         self._queues: dict[tuple[BrokerId, bool], list[_Attempt]] = {}  # to be sent in this turn of the event loop
@@ -230,7 +232,9 @@ class LeaderMarkerSender:
             if leader == self._broker_id:
                 errors = await self._writer.write(transactions)
             else:
-                errors = await self._peers.write_markers(leader, transactions, RESPONSE_TIMEOUT_MS)
+                is_slow = attempts[0].marker.partition in self._slow
+                with self._timeouts.attempt((leader, is_slow), RESPONSE_TIMEOUT_MS) as call:
+                    errors = await self._peers.write_markers(leader, transactions, call.timeout_ms)
         except NetworkError as error:
             logger.info("markers_unanswered leader=%d partitions=%d error=%s", leader, len(attempts), error)
             errors = [ErrorCode.NETWORK_EXCEPTION] * len(attempts)

@@ -21,6 +21,7 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import LeaderEpoch, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
+from ...transport.timeouts import GrowingTimeouts
 from ..replication.produce import Appender
 from ..replication.transactions.verification import AddedPartition
 from .requests import TransactionPartition
@@ -28,7 +29,8 @@ from .requests import TransactionPartition
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 TRANSACTIONS_TOPIC: Final = "__transaction_state"
 REPLICATION_TIMEOUT_MS: Final = 1_000
-"""After this long without all replicas in sync, the answer is REQUEST_TIMED_OUT, and the marker is sent again."""
+"""After this long without all replicas in sync, the answer is REQUEST_TIMED_OUT, and the marker is sent again. It
+grows, because each attempt also waits for the records that have been appended since the one before."""
 
 EndGroupTransaction = Callable[[int, TransactionMarker, int, LeaderEpoch | None], Awaitable[ErrorCode]]
 """Takes a partition of `__consumer_offsets`, the marker, the transaction version, and the leader epoch (None: any)."""
@@ -60,6 +62,7 @@ class MarkerWriter:
         self._appender = appender
         self._end_group_transaction = end_group_transaction
         self._image = image
+        self._timeouts = GrowingTimeouts()
 
     async def write(self, transactions: Sequence[EndedTransaction]) -> list[ErrorCode]:
         """One error for each partition of each transaction, in this order. NONE: all replicas in sync have the marker.
@@ -90,9 +93,12 @@ class MarkerWriter:
         if partition.topic == OFFSETS_TOPIC:
             return self._end_group_transaction(partition.partition, marker, version, leader_epoch)
         name = TopicPartition(partition.topic, partition.partition)
-        return self._appender.append_marker(
-            name, partition.topic_id, marker, version, REPLICATION_TIMEOUT_MS, leader_epoch
+        attempt = self._timeouts.attempt(name, REPLICATION_TIMEOUT_MS)
+        written = asyncio.ensure_future(
+            self._appender.append_marker(name, partition.topic_id, marker, version, attempt.timeout_ms, leader_epoch)
         )
+        written.add_done_callback(lambda _: attempt.end(has_response=not written.cancelled()))
+        return written
 
 
 def _refusal(marker: TransactionMarker, epoch_max: LeaderEpoch) -> ErrorCode:

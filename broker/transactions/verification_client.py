@@ -15,6 +15,7 @@ from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode, NetworkError
 from ...proto.identifiers import BrokerId, ProducerEpoch, ProducerId
+from ...transport.timeouts import GrowingTimeouts
 from ..coordination.keys import partition_of
 from ..replication.transactions.verification import VerificationRequest
 from .marker_writer import TRANSACTIONS_TOPIC
@@ -26,7 +27,7 @@ BUSY_MS_MAX: Final = 100
 add.partitions.to.txn.retry.backoff.max.ms."""
 BUSY_PAUSE_MS: Final = 20
 WAIT_MS_MAX: Final = 1_000
-"""How long the coordinator may take. The batch waits in memory, so the producer had better send it again later."""
+"""How long the coordinator may take at first. The batch waits in memory, so the producer had better send it again."""
 
 _FINAL: Final = {
     ErrorCode.NONE: ErrorCode.NONE,
@@ -57,6 +58,7 @@ class VerificationClient:
         self._peers = peers
         self._image = image
         self._clock = clock
+        self._timeouts = GrowingTimeouts()
         self._asking: dict[tuple[str, ProducerId], list[ProducerEpoch]] = {}  # the epochs of open questions
 
     async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
@@ -65,15 +67,18 @@ class VerificationClient:
         epochs = self._asking.setdefault(producer, [])
         epochs.append(question.producer_epoch)
         try:
-            return await self._repeat(question, epochs)
+            with self._timeouts.attempt(self._coordinator_of(question.transactional_id), WAIT_MS_MAX) as attempt:
+                return await self._repeat(question, epochs, attempt.timeout_ms)
         finally:
             epochs.remove(question.producer_epoch)
             if not epochs:
                 del self._asking[producer]
 
-    async def _repeat(self, question: VerificationRequest, epochs: Sequence[ProducerEpoch]) -> Sequence[ErrorCode]:
+    async def _repeat(
+        self, question: VerificationRequest, epochs: Sequence[ProducerEpoch], timeout_ms: int
+    ) -> Sequence[ErrorCode]:
         began_ms = self._clock.monotonic_ms()
-        left_ms, pause_ms = WAIT_MS_MAX, BUSY_PAUSE_MS
+        left_ms, pause_ms = timeout_ms, BUSY_PAUSE_MS
         while max(epochs) == question.producer_epoch:
             errors = await self._ask(question, left_ms)
             waited_ms = self._clock.monotonic_ms() - began_ms + pause_ms
@@ -82,7 +87,7 @@ class VerificationClient:
             if not undecided or waited_ms >= limit_ms:
                 return [_error_for_producer(error) for error in errors]
             await asyncio.sleep(pause_ms / 1000)
-            left_ms = WAIT_MS_MAX - waited_ms
+            left_ms = timeout_ms - waited_ms
             if limit_ms == WAIT_MS_MAX:
                 pause_ms *= 2
         return [ErrorCode.INVALID_PRODUCER_EPOCH] * len(question.partitions)

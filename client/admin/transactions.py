@@ -116,7 +116,7 @@ class AsyncTransactionAdmin:
         async def ask(leader_id: int, topic_partition: TopicPartition) -> list[ProducerState]:
             request = pb.DescribeProducersRequest(partitions=[_reference(topic_partition)])
             response: pb.DescribeProducersResponse = await self._client().call_broker(
-                leader_id, "DescribeProducers", request, _CALL_TIMEOUT_MS
+                leader_id, "DescribeProducers", request, _CALL_TIMEOUT_MS, grows=True
             )
             [described] = response.partitions
             _raise(described.error_code, "", str(topic_partition))
@@ -202,7 +202,7 @@ class AsyncTransactionAdmin:
                 coordinator_epoch=spec.coordinator_epoch,
             )
             response: pb.AbortTransactionResponse = await self._client().call_broker(
-                leader_id, "AbortTransaction", request, _MARKER_TIMEOUT_MS
+                leader_id, "AbortTransaction", request, _MARKER_TIMEOUT_MS, grows=True
             )
             _raise(response.error_code, response.error_message, str(topic_partition))
 

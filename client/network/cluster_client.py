@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection
+import math
+from collections.abc import Callable, Collection
 from random import Random
 from typing import Any, Final, TypeVar
 
@@ -24,7 +25,9 @@ from ...proto.errors import (
     UnsupportedSaslMechanismError,
 )
 from ...transport.cancellation import end_tasks
+from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.shielding import shielded
+from ...transport.timeouts import GrowingTimeouts
 from ..config import CommonConfig
 from ..structs import BrokerAddress
 from .backoff import Backoff
@@ -37,6 +40,8 @@ logger = logging.getLogger(__name__)
 Response = TypeVar("Response")
 
 _METADATA_TIMEOUT_MS: Final = 1500
+_SETUP_SHARE: Final = 6
+"""Opening a connection may take a sixth of `request_timeout_ms`, if that is more than the default."""
 _HEDGE_AFTER_S: Final = 0.1
 """If a broker has not returned its metadata after this time, another one is asked as well."""
 
@@ -78,7 +83,10 @@ class ClusterClient:
         self.cache = MetadataCache()
         self.clock = clock or SystemClock()
         self.random = random or Random()
-        self.channels = Channels(config.client_id, config)
+        self.channels = Channels(
+            config.client_id, config, max(SETUP_TIMEOUT_MS, config.request_timeout_ms // _SETUP_SHARE)
+        )
+        self.timeouts = GrowingTimeouts()
         self.topics: set[str] | None = set()  # the topics to keep up to date; None: all
         self.on_change: list[Callable[[], None]] = []
         self.refreshed_at_ms = -1
@@ -201,8 +209,16 @@ class ClusterClient:
     async def _metadata_of(
         self, address: BrokerAddress, request: MetadataRequest
     ) -> tuple[BrokerAddress, MetadataResponse]:
-        method: Callable[..., Awaitable[MetadataResponse]] = self.channels.stub(address).GetMetadata
-        return address, await call(method, request, _METADATA_TIMEOUT_MS)
+        # A client's first request also waits for a connection and a login, and not every caller repeats it.
+        timeout_ms = _METADATA_TIMEOUT_MS if self.cache.brokers else 2 * self.channels.setup_timeout_ms
+        return address, await self.attempt(address, "GetMetadata", request, timeout_ms)
+
+    async def attempt(
+        self, address: BrokerAddress, name: str, request: Any, initial_ms: float, limit_ms: float = math.inf
+    ) -> Any:
+        """Makes a call that will be repeated if it fails. Its timeout grows from `initial_ms` up to `limit_ms`."""
+        with self.timeouts.attempt((address, name), initial_ms) as attempt:
+            return await call(getattr(self.channels.stub(address), name), request, min(attempt.timeout_ms, limit_ms))
 
     def _candidates(self) -> list[BrokerAddress]:
         """Returns the brokers to ask, each once. The one that was asked last comes last, so that a broker that is cut
@@ -227,12 +243,17 @@ class ClusterClient:
             addresses.insert(0, self._last_answered)
         return addresses
 
-    async def call_broker(self, broker_id: int, name: str, request: Any, timeout_ms: float) -> Any:
-        """Sends a request to one broker. :raises NodeNotReadyError: the broker is unknown or not running"""
+    async def call_broker(
+        self, broker_id: int, name: str, request: Any, timeout_ms: float, *, grows: bool = False
+    ) -> Any:
+        """Sends a request to one broker. For `grows`, see `attempt`.
+
+        :raises NodeNotReadyError: the broker is unknown or not running
+        """
         address = self.cache.address_of(broker_id)
         if address is None:
             raise NodeNotReadyError(f"broker {broker_id} is unknown or not running")
-        return await call(getattr(self.channels.stub(address), name), request, timeout_ms)
+        return await self.attempt(address, name, request, timeout_ms, math.inf if grows else timeout_ms)
 
     async def call_any(self, name: str, request: Any, timeout_ms: float, *, attempt_ms: float | None = None) -> Any:
         """Sends a request that any broker can handle, and tries one broker after the other until the timeout.
@@ -252,8 +273,7 @@ class ClusterClient:
                     if remaining_ms <= 0:
                         break
                     try:
-                        method = getattr(self.channels.stub(address), name)
-                        response = await call(method, request, min(remaining_ms, attempt_ms or remaining_ms))
+                        response = await self.attempt(address, name, request, attempt_ms or remaining_ms, remaining_ms)
                         self._last_answered = address  # the one before may hang: the next call begins here
                         return response
                     except KafkaError as failure:

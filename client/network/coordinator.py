@@ -38,7 +38,7 @@ Response = TypeVar("Response")
 _FIND_TIMEOUT_MS: Final = 5000
 _FIND_ATTEMPT_MS: Final = 1500
 _CALL_TIMEOUT_MS: Final = 3000
-"""For one attempt. If a coordinator hangs, the client looks for another one after this time."""
+"""For one attempt, at first. If a coordinator hangs, the client looks for another one after this time."""
 _WATCH_S: Final = 3.0
 _ANOTHER_COORDINATOR: Final = (NetworkError, NodeNotReadyError, RequestTimedOutError, NotCoordinatorError)
 _MOVED: Final = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE})
@@ -70,10 +70,15 @@ class CoordinatorClient:
         if self._address is None:
             await self._find()
 
-    async def call(self, name: str, request: Any, timeout_ms: float = _CALL_TIMEOUT_MS) -> Any:
-        """Sends a request to the coordinator. :raises KafkaError: there is no coordinator, or it does not respond"""
+    async def call(self, name: str, request: Any, timeout_ms: float | None = None) -> Any:
+        """Sends a request to the coordinator. The default timeout grows if the coordinator keeps missing it.
+
+        :raises KafkaError: there is no coordinator, or it does not respond
+        """
         address = self._address or await self._find()
         try:
+            if timeout_ms is None:
+                return await self._cluster.attempt(address, name, request, _CALL_TIMEOUT_MS)
             return await call(getattr(self._cluster.channels.stub(address), name), request, timeout_ms)
         except _ANOTHER_COORDINATOR:
             self._forget(address)

@@ -64,7 +64,7 @@ async def ask_each_broker_once(cluster: ClusterClient, name: str, request: Any) 
 async def _ask(cluster: ClusterClient, broker_id: int, name: str, request: Any) -> Any:
     """Returns the response, or the error."""
     try:
-        response = await cluster.call_broker(broker_id, name, request, _CALL_TIMEOUT_MS)
+        response = await cluster.call_broker(broker_id, name, request, _CALL_TIMEOUT_MS, grows=True)
     except KafkaError as error:
         return error
     code = getattr(response, "error_code", 0)

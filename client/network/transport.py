@@ -38,6 +38,7 @@ from ...proto.errors import (
 from ...proto.records_pb2_grpc import RecordsStub
 from ...transport.cancellation import end_tasks
 from ...transport.channels import client_channel, error_number
+from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.real_time import is_wall_time_faked
 from ..security import Security
 from ..structs import BrokerAddress
@@ -74,7 +75,9 @@ class NotGrpcError(NetworkError):
 class Channels:
     """One channel per address. All calls must come from one event loop."""
 
-    def __init__(self, client_id: str, security: Security | None = None) -> None:
+    def __init__(
+        self, client_id: str, security: Security | None = None, setup_timeout_ms: int = SETUP_TIMEOUT_MS
+    ) -> None:
         """:raises IllegalStateError: this process was forked from one that had created channels
         :raises KafkaConfigurationError: a certificate or key cannot be used
         """
@@ -83,6 +86,7 @@ class Channels:
                 f"gRPC was used before a fork and does not work in the child process; {FORK_ADVICE}"
             )
         self._client_id = client_id
+        self.setup_timeout_ms: Final = setup_timeout_ms
         self._certificates = None if security is None else security.certificates()
         self._login = ClientLogin(security) if security is not None and security.logs_in else None
         self._channels: dict[BrokerAddress, tuple[grpc.aio.Channel, Any]] = {}
@@ -114,7 +118,13 @@ class Channels:
             ignore_harmless_poller_errors(asyncio.get_running_loop())
             user_agent = ("grpc.primary_user_agent", f"klamm/{self._client_id}")
             version = ("grpc.secondary_user_agent", f"klamm-version/{__version__}")
-            channel = client_channel(str(address), user_agent, version, certificates=self._certificates)
+            channel = client_channel(
+                str(address),
+                user_agent,
+                version,
+                certificates=self._certificates,
+                setup_timeout_ms=self.setup_timeout_ms,
+            )
             stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]
             stub.ProduceStream = channel.stream_stream(
                 _PRODUCE_STREAM, response_deserializer=ProduceResponse.FromString

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
 from ...proto.identifiers import NODES_LISTENER
 from ...transport.node_identity import NodeRole, own_name
-from ...transport.node_network import NodeNetwork
+from ...transport.node_network import SETUP_TIMEOUT_MS, NodeNetwork
 from ...transport.tls.certificates import Certificates, TlsFiles, TlsStores
 from ..security.authorization import Authorization
-from .node_config import Address, ConfigValues, parse_text
+from .node_config import Address, ConfigValues, parse_int, parse_text
 from .node_protection_keys import NODE_LISTENER_PREFIX, node_protections
 from .setting import build, key_of, setting, view
 
@@ -54,6 +54,13 @@ class NodeNetworkConfig:
         "The PEM file with the certificates of the authorities (CAs) that issue the certificates of nodes. It is "
         "read again when it changes.",
     )
+    setup_timeout_ms: int = setting(
+        "socket.connection.setup.timeout.ms",
+        SETUP_TIMEOUT_MS,
+        parse_int(minimum=1_000, maximum=600_000),
+        "How long opening a connection may take, including its TLS handshake. The limits for pings and logins follow "
+        "it. It must be more than four round trips ([slow networks](../operations/index.md#slow-networks)).",
+    )
 
 
 SOCKET_DIR: Final = key_of(NodeNetworkConfig, "socket_dir")
@@ -68,6 +75,13 @@ def node_network(
 
     :raises KafkaConfigurationError: the certificates cannot be used, or do not name this node
     """
+    setup_timeout_ms = view(NodeNetworkConfig, values).setup_timeout_ms
+    return replace(_protected_network(values, role, node_id, properties), setup_timeout_ms=setup_timeout_ms)
+
+
+def _protected_network(
+    values: ConfigValues, role: NodeRole, node_id: int, properties: Mapping[str, str] | None
+) -> NodeNetwork:
     given = view(NodeNetworkConfig, values)
     folder, key_store, trust_store = given.socket_dir, given.key_store, given.trust_store
     if folder is not None and (key_store or trust_store):

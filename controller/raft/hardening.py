@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RequestVote, TimeoutNow
@@ -24,6 +24,8 @@ from .quorum_folder import QuorumFolder
 from .snapshot_store import Snapshot, SnapshotAssembler, SnapshotStore
 from .transfer import VoterProgress
 from .voters import Voter, VoterSet
+
+CAMPAIGN_DOUBLINGS_MAX: Final = 5
 
 
 class HardenedRaft(RaftMessages):
@@ -65,6 +67,8 @@ class HardenedRaft(RaftMessages):
         self._leader_heard_at = float("-inf")
         self._excused: set[Any] = set()
         self._may_campaign = False
+        self._campaigns = 0
+        self._campaigned_at = now()
         self._sent_index = 0  # the last index and commit index that were sent to the others
         self._sent_commit_index = 0
         self._commit_notice_at = float("inf")
@@ -230,9 +234,22 @@ class HardenedRaft(RaftMessages):
         is_due = self.raft_state != LEADER and self._election_deadline < now
         self._may_campaign = is_due and self._prepare_campaign(now)
         term = self.current_term
+        if self._may_campaign:
+            self._campaigned_at = now
         self._library_tick(wait_s)
         if self.current_term > term:
-            self._election_deadline = now + self._campaign_timeout()
+            # Votes keep splitting unless the candidates' waits differ by more than the time that a message takes.
+            growth = 2 ** min(self._campaigns, CAMPAIGN_DOUBLINGS_MAX)
+            self._campaigns += self.raft_state != LEADER
+            self._election_deadline = now + growth * self._campaign_timeout()
+
+    def _become_leader(self) -> None:
+        self._library_become_leader()
+        self._campaigns = 0
+        # The first responses take a round trip, as the votes did. From then on, one arrives for each heartbeat.
+        round_trip_s = min(self._now() - self._campaigned_at, self._config.election_timeout_ms_max / 1000)
+        for node in self._response_times:
+            self._response_times[node] += round_trip_s
 
     def _is_campaign_allowed(self) -> bool:
         """Called by the library when a campaign is due by its own reading of the clock, a moment after that of

@@ -18,6 +18,7 @@ OVERRIDES: Final = {
     "_SyncObj__connectedToAnyone": "_is_campaign_allowed",
     "_SyncObj__generateRaftTimeout": "_draw_election_timeout",
     "_SyncObj__setState": "_set_state",
+    "_SyncObj__onBecomeLeader": "_become_leader",
     "_SyncObj__sendAppendEntries": "_send_appends",
     "_SyncObj__sendNextNodeIdx": "_send_next_index",
     "_SyncObj__applyLogEntries": "_apply_entries",
@@ -63,6 +64,9 @@ class LibraryNames:
 
     def _library_tick(self, wait_s: float) -> None:
         super()._onTick(wait_s)  # type: ignore[misc]
+
+    def _library_become_leader(self) -> None:
+        super()._SyncObj__onBecomeLeader()  # type: ignore[misc]
 
     def _send_appends_to_voters(self) -> None:
         super()._SyncObj__sendAppendEntries()  # type: ignore[misc]

@@ -63,6 +63,7 @@ class RaftMessages(RaftReconfiguration):
     _assembler: SnapshotAssembler
     _voters_heard: set[tuple[int, NodeId]]  # (term, voter) of the votes for this node
     _leader_heard_at: float
+    _campaigns: int  # of this node, since it last knew a leader
     _sent_index: int  # the last entry that was sent to the others
     _answered: tuple[float, Any, bytes]  # the last response: time, receiver, content
 
@@ -239,7 +240,7 @@ class RaftMessages(RaftReconfiguration):
         return True
 
     def _heard_leader(self) -> None:
-        self._leader_heard_at = self._now()
+        self._leader_heard_at, self._campaigns = self._now(), 0
         self._pre_vote.cancel()
 
     def _has_leader(self) -> bool:

@@ -32,7 +32,6 @@ QUEUE_MESSAGES_MAX: Final = 10_000
 _QUEUE_BYTES_MAX: Final = 256 * 1024 * 1024
 _RECONNECT_MS_FIRST: Final = 50
 _RECONNECT_MS_MAX: Final = 1000
-_CONNECT_TIMEOUT_S: Final = 2.0
 _SOCKET_LOOKS_MAX: Final = 200
 _SOCKET_LOOK_S: Final = 0.005
 
@@ -208,7 +207,7 @@ class Peer:
                 call: Any = stub.Exchange()
                 opened_s = asyncio.get_running_loop().time()
                 try:
-                    async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+                    async with asyncio.timeout(self._network.setup_timeout_ms / 1000):
                         await call.wait_for_connection()
                         await call.initial_metadata()
                     self._set_connected(True, on_connection)

@@ -60,7 +60,7 @@ class MemoryStore:
         errors = [self._error(each.partition, each.state_epoch) for each in writes]
         for write, error in zip(writes, errors, strict=True):
             if not error:  # without the leader epoch, so that no load waits for the lease of an earlier leader
-                self.snapshots[write.partition] = Snapshot(*write.snapshot[:2])
+                self.snapshots[write.partition] = Snapshot(*write.snapshot[:2], lease_ms=write.snapshot.lease_ms)
         return errors
 
     async def check(self, group_id: str, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:

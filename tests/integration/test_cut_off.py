@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
+import confluent_kafka
 import pytest
 from harness.raw_client import raw_broker
 from harness.record_batches import YESTERDAY_MS, record_batch
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.errors import NodeStateError
+from klamm.proto.errors import KafkaError
 
 pytestmark = pytest.mark.integration
 
@@ -54,3 +57,40 @@ def test_rule_10_a_leader_that_is_cut_off_acknowledges_nothing_and_is_replaced(c
 def _isr(cluster: LocalCluster) -> set[int]:
     partition = cluster.partition("letters")
     return set() if partition is None else set(partition.isr)
+
+
+@pytest.mark.full
+def test_a_broker_that_knows_it_is_cut_off_sends_its_clients_away(cluster: LocalCluster) -> None:
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic("parcels", 1, 3)])
+    leader = cluster.leader_of("parcels")
+    assert leader is not None
+    node, other = cluster.layout.node(leader), cluster.layout.node(leader % 3 + 1)
+    kafka = confluent_kafka.Consumer({"bootstrap.servers": node.kafka_address, "group.id": "kafka", "log_level": 0})
+    kafka.assign([confluent_kafka.TopicPartition("parcels", 0, 0)])
+    # Its fetch waits at the old leader for longer than this test does.
+    waiting = {"fetch_max_wait_ms": 200_000, "request_timeout_ms": 300_000, "consumer_timeout_ms": 90_000}
+    with (
+        closing(kafka),
+        Consumer(bootstrap_servers=node.address, **waiting) as consumer,  # type: ignore[arg-type]
+        Producer(bootstrap_servers=other.address) as producer,
+    ):
+        consumer.assign([TopicPartition("parcels", 0)])
+        consumer.seek_to_beginning()
+        producer.send("parcels", b"before").get()
+        assert next(consumer).value == b"before" and kafka.poll(60) is not None
+        cluster.cut_off(leader)
+        producer.send("parcels", b"after").get()
+        assert next(consumer).value == b"after"
+        assert (message := kafka.poll(60)) is not None and message.value() == b"after"
+    with (
+        Admin(bootstrap_servers=node.address, request_timeout_ms=1_000) as admin,
+        pytest.raises(KafkaError, match="cut off"),
+    ):
+        admin.list_topics()
+    with Admin(bootstrap_servers=node.address, client_id="klamm-status") as admin:
+        assert "parcels" in admin.list_topics()
+    cluster.reconnect(leader)
+    cluster.wait_until(lambda: (found := cluster.partition("parcels")) and len(found.isr) == 3, what="the whole ISR")
+    with Admin(bootstrap_servers=node.address) as admin:
+        assert "parcels" in admin.list_topics()

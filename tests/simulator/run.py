@@ -67,7 +67,7 @@ class Run:
 
     async def _go(self) -> None:
         world, plan = self.world, self.plan
-        world.network.delays_ms = plan.delays_ms
+        world.network.delays_ms, world.network.between_nodes_ms = plan.delays_ms, plan.between_nodes_ms
         world.broker_properties |= plan.broker_settings
         world.controller_settings |= plan.controller_settings
         if plan.has_rights:

@@ -137,6 +137,10 @@ DAMAGED: Final = 0.4
 """The share of runs with damage (`damage/scripts.py`), also drawn independently."""
 TWO_DISKS: Final = 0.2
 """The share of the runs without damage in which brokers have two log directories."""
+SLOW_LINKS: Final = 0.06
+"""The share of the runs without damage in which all links between nodes are slow."""
+SLOW_LINK_SETTINGS: Final[Mapping[int, Mapping[str, str]]] = {400: {}, 1_200: {"broker.session.timeout.ms": "10000"}}
+"""Round trips in ms, each with all that the controllers need for it (docs/operations/index.md)."""
 _PAUSES_MS: Final = (3, 10, 25, 100, 250, 500, 500, 1_000)
 
 
@@ -174,6 +178,8 @@ class Plan:
     controller_settings: Mapping[str, str] = field(default_factory=dict)
     has_damage: bool = False
     """True if files may be damaged. Then the scrub is fast, and the promise (rule 45) is checked."""
+    between_nodes_ms: float = 0.0
+    """What each message between two nodes takes in addition. This is no fault: the bounds on progress hold."""
 
     @property
     def has_rights(self) -> bool:
@@ -251,7 +257,26 @@ def draw_mixed(seed: int, kinds: tuple[str, ...] | None = None) -> Plan:
         kinds = scripts.KINDS if Random(f"{seed} is damaged").random() < DAMAGED else ()
     if kinds:
         return with_damage(draw(seed), kinds)
+    if (slow := Random(f"{seed} has slow links")).random() < SLOW_LINKS:
+        return with_slow_links(draw(seed), slow.choice(sorted(SLOW_LINK_SETTINGS)))
     return with_two_disks(draw(seed)) if Random(f"{seed} has two disks").random() < TWO_DISKS else draw(seed)
+
+
+def with_slow_links(plan: Plan, round_trip_ms: int) -> Plan:
+    """Makes all links between nodes slow. The timeouts are the defaults, and the faults begin later and last longer."""
+    timeouts = ("replica.lag.time.", "broker.heartbeat.", "broker.session.", "controller.quorum.")
+    brokers, controllers = (
+        {key: value for key, value in settings.items() if not key.startswith(timeouts)}
+        for settings in (plan.broker_settings, plan.controller_settings)
+    )
+    return replace(
+        plan,
+        faults=tuple(replace(fault, at_ms=10 * round_trip_ms + 2 * fault.at_ms) for fault in plan.faults),
+        delays_ms=(0.2, 1.0, 10.0),
+        between_nodes_ms=round_trip_ms / 2,
+        broker_settings=brokers,
+        controller_settings={**controllers, **SLOW_LINK_SETTINGS[round_trip_ms]},
+    )
 
 
 def with_two_disks(plan: Plan) -> Plan:

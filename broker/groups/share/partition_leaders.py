@@ -12,6 +12,7 @@ from ....cluster.image import MetadataImage, PartitionImage
 from ....proto.errors import NetworkError
 from ....proto.identifiers import NONE_ID, BrokerId, TopicIdPartition
 from ....proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse, ShareStateRequest
+from ....transport.timeouts import GrowingTimeouts
 from ...replication.partition_request import EARLIEST_TIMESTAMP
 from ...shares.delivery import Progress
 from ...shares.state_requests import AskBroker, answers_of, partition_of, partition_request, progress_of, requests_for
@@ -21,6 +22,7 @@ from .stored_records import OpenStart
 logger = logging.getLogger(__name__)
 
 LEADER_WAIT_MS: Final = 1_000
+"""It grows for a leader that keeps missing it."""
 _ANY_START: Final = OpenStart(EARLIEST_TIMESTAMP, NONE_ID, read_committed=False)
 
 
@@ -31,6 +33,7 @@ class PartitionLeaders:
         """Without `ask`, no partition has a leader."""
         self._image = image
         self._ask = ask
+        self._timeouts = GrowingTimeouts()
 
     def state_of(self, partition: TopicIdPartition) -> PartitionImage | None:
         """The partition in the metadata, if it exists."""
@@ -49,7 +52,7 @@ class PartitionLeaders:
         return None if state is None or self._ask is None else state.leader
 
     async def start_offsets(
-        self, group_id: str, wanted: Mapping[TopicIdPartition, OpenStart], timeout_ms: int = LEADER_WAIT_MS
+        self, group_id: str, wanted: Mapping[TopicIdPartition, OpenStart], timeout_ms: int | None = None
     ) -> dict[TopicIdPartition, Snapshot]:
         """The snapshots of partitions of which nothing was delivered yet."""
         requests = {
@@ -70,7 +73,7 @@ class PartitionLeaders:
         self, group_id: str, snapshots: Mapping[TopicIdPartition, bytes]
     ) -> dict[TopicIdPartition, Progress]:
         requests = {partition: partition_request(partition, snapshot=data) for partition, data in snapshots.items()}
-        answers = await self._ask_all(ShareStateRequest.PROGRESS, group_id, requests, LEADER_WAIT_MS)
+        answers = await self._ask_all(ShareStateRequest.PROGRESS, group_id, requests)
         return {partition: progress_of(answer.progress) for partition, answer in answers.items()}
 
     async def fence(self, group_id: str, state_epochs: Mapping[TopicIdPartition, int]) -> None:
@@ -79,14 +82,14 @@ class PartitionLeaders:
         One that does not hear of it finds out when it next writes, or when a member arrives.
         """
         requests = {each: partition_request(each, state_epoch=epoch) for each, epoch in state_epochs.items()}
-        await self._ask_all(ShareStateRequest.FENCE, group_id, requests, LEADER_WAIT_MS)
+        await self._ask_all(ShareStateRequest.FENCE, group_id, requests)
 
     async def _ask_all(
         self,
         kind: ShareStateRequest.Kind.ValueType,
         group_id: str,
         wanted: Mapping[TopicIdPartition, SharePartitionRequest],
-        timeout_ms: int,
+        timeout_ms: int | None = None,
     ) -> dict[TopicIdPartition, SharePartitionResponse]:
         ask_broker = self._ask
         if ask_broker is None:
@@ -99,7 +102,8 @@ class PartitionLeaders:
 
         async def ask(leader: BrokerId, request: ShareStateRequest) -> None:
             try:
-                answers = await answers_of(ask_broker, leader, request, timeout_ms)
+                with self._timeouts.attempt((leader, kind), LEADER_WAIT_MS) as attempt:
+                    answers = await answers_of(ask_broker, leader, request, timeout_ms or attempt.timeout_ms)
             except NetworkError as error:
                 logger.debug("share_leader_not_reached group=%s broker=%d error=%s", group_id, leader, error)
                 return

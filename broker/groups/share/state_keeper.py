@@ -199,7 +199,7 @@ async def look_up_starts(
     be asked then, the time and the leader epoch of the join are stored instead, which give the offset later
     (`OpenStart`).
 
-    Returns the first state of each partition. It takes at most `LEADER_WAIT_MS`.
+    Returns the first state of each partition. It takes at most `LEADER_WAIT_MS`, unless a leader is known to be slow.
     """
     reset, read_committed = settings.share_auto_offset_reset, settings.share_isolation_level == "read_committed"
     since_ms = max(clock.wall_ms() - offset_reset_duration_ms(reset), 0)

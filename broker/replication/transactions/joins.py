@@ -14,12 +14,13 @@ from typing import Final, NamedTuple
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId, TopicPartition
 from ....transport.cancellation import end_tasks
+from ....transport.timeouts import TIMEOUT_MS_MAX
 from .guards import TransactionGuard, TransactionGuards
 from .verification import TransactionVerifier, TransactionWriter, VerificationRequest
 
 logger = logging.getLogger(__name__)
 
-RESPONSE_TIMEOUT_SECONDS: Final = 10.0
+RESPONSE_TIMEOUT_SECONDS: Final = TIMEOUT_MS_MAX / 1000 + 1
 """The checker has its own, shorter time-outs. This one keeps a batch from waiting forever."""
 
 

@@ -24,6 +24,7 @@ KEEPALIVE_S: Final = 2.0
 """A connection with a cut direction is closed after this time. It is shorter than in reality, as runs are short."""
 _CONNECT_TIMEOUT_S: Final = 1.0
 _READ_WITHIN_S: Final = 0.05
+_NODES: Final = ("10.0.0.", "10.0.1.")
 _TIME: Final = struct.Struct("<d")
 FIN: Final = "closed by the peer"
 RESET: Final = "connection reset by peer"
@@ -126,6 +127,7 @@ class Network:
         self.tcp_random = Random(random.getrandbits(64))
         self.delays_ms: tuple[float, ...] = (0.2, 0.2, 0.5, 1.0)
         self.slow_hosts: dict[str, float] = {}  # additional delay for all messages of a host, in ms
+        self.between_nodes_ms = 0.0  # additional delay for all messages from one node to another
         self._cut: set[tuple[str, str]] = set()
         self._listeners: dict[tuple[str, int], tuple[Process, Accept]] = {}
         self._ends: dict[End, None] = {}
@@ -176,6 +178,8 @@ class Network:
     def delay_s(self, source: str, target: str) -> float:
         delays = self.delays_ms
         delay = delays[int(self.random.random() * len(delays))]
+        if self.between_nodes_ms and source != target and source.startswith(_NODES) and target.startswith(_NODES):
+            delay += self.between_nodes_ms
         if self.slow_hosts:
             delay += self.slow_hosts.get(source, 0.0) + self.slow_hosts.get(target, 0.0)
         return delay / 1000

@@ -54,9 +54,10 @@ def hunt(mutant: Mutant, seeds: range) -> Caught:
 
 def _run(seed: int, mutant: Mutant) -> BaseException | None:
     from simulator.run import run_plan
-    from simulator.schedule import draw, with_damage
+    from simulator.schedule import draw, with_damage, with_slow_links
 
     plan = draw(seed, mutant.prefer)
+    plan = with_slow_links(plan, mutant.round_trip_ms) if mutant.round_trip_ms else plan
     return run_plan(with_damage(plan, mutant.damage) if mutant.damage else plan).error
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from klamm.broker.membership.client import ControllerClient
 from klamm.broker.membership.lifecycle import BrokerLifecycle
 from klamm.broker.replication.partitions import Partitions
 from klamm.broker.server import BrokerServer
@@ -72,6 +73,20 @@ MUTANTS: Final = (
             *UNCHECKED,
         ),
         prefer=("operator",),
+    ),
+    Mutant(
+        "slow_controller_is_never_found",
+        "A broker gives up its question to a controller at the end of each round of its search.",
+        "Rule 33: over a slow link it finds no active controller, and stays fenced.",
+        (33, 0),
+        (
+            rewrite(
+                ControllerClient,
+                "_ask_all",
+                ("    return best", "    while probes:\n        probes.popitem()[1].cancel()\n    return best"),
+            ),
+        ),
+        round_trip_ms=400,
     ),
     Mutant(
         "stale_epoch_produce_taken",

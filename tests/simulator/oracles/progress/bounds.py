@@ -34,7 +34,7 @@ class Bounds:
     def __init__(self, world: ClusterWorld) -> None:
         controller = ControllerConfig.parse(world.controller_properties(1))
         broker, raft = world.broker_config(1), controller.raft
-        trip_s = 2 * max(world.network.delays_ms) / 1000
+        trip_s = 2 * (max(world.network.delays_ms) + world.network.between_nodes_ms) / 1000
         session_s = controller.session_timeout_ms / 1000
         election_timeout_s = raft.election_timeout_ms_max / 1000
 
@@ -43,7 +43,7 @@ class Bounds:
         # Between controllers: the longest pause between two attempts, the channel's backoff, connection and stream.
         self.reconnect_s = transport._RECONNECT_MS_MAX / 1000 + grpc_channel._BACKOFF_S + 3 * trip_s
         # A probe that times out, the pause after it (doubled, for its jitter), a connection, and another probe.
-        search_s = (client.PROBE_TIMEOUT_MS + 2 * client.SEARCH_PAUSE_MS_MAX) / 1000 + 2 * trip_s
+        search_s = (client.SEARCH_ROUND_MS + 2 * client.SEARCH_PAUSE_MS_MAX) / 1000 + 2 * trip_s
         # A broker notices that its controller is silent, finds the active one, and repeats its fetch or its command.
         retry_ms = max(2 * metadata_follower.RETRY_PAUSE_MS_MAX, command_sender._RETRY_MS_MAX)
         self.recovery_s = session_s + search_s + retry_ms / 1000 + 2 * trip_s
@@ -53,8 +53,8 @@ class Bounds:
         # A heartbeat shows that a follower lacks entries, the leader goes back by a term, and sends them.
         self.commit_s = raft.heartbeat_interval_ms / 1000 + 3 * trip_s
         # The old leader gives up, a follower times out, rounds of pre-vote and vote, then the new leader's no-op and
-        # its BecomeController.
-        rounds_s = ELECTION_ROUNDS * (raft.campaign_timeout_ms_max / 1000 + 2 * trip_s)
+        # its BecomeController. The wait between two rounds doubles until it is a few round trips long.
+        rounds_s = ELECTION_ROUNDS * (max(raft.campaign_timeout_ms_max / 1000, 4 * trip_s) + 2 * trip_s)
         self.election_s = raft.leader_fallback_timeout_ms / 1000 + election_timeout_s + rounds_s + 2 * self.commit_s
         # By then every voter that can hear the leader has heard it, so no campaign is under way.
         self.settled_s = self.reconnect_s + election_timeout_s

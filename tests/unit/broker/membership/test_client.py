@@ -180,7 +180,7 @@ def test_a_command_under_way_at_a_hung_controller_moves_to_the_next_one(monkeypa
 
 
 def test_a_controller_that_hangs_does_not_keep_a_broker_from_the_one_it_had(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(controller_client, "PROBE_TIMEOUT_MS", 600_000)
+    monkeypatch.setattr(controller_client, "SEARCH_ROUND_MS", 600_000)
 
     async def main() -> None:
         async with FakeQuorum(3) as quorum:

@@ -73,17 +73,18 @@ def test_the_others_know_whether_it_is_cut_off(others: list[bool | None], is_cut
 
 def test_it_is_cut_off_only_while_it_has_no_controller_contact(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cut_off, "LOOK_S", 0.001)
-    silent_s = 0.0
+    silent_s, changes = 0.0, list[bool]()
 
     async def main() -> None:
         nonlocal silent_s
         image = replace(MetadataImage.empty(), brokers={OWN: registered(1, 1), BrokerId(2): registered(2, 1)})
         watch = CutOffWatch(OWN, lambda: silent_s, lambda: image, TCP)
-        task = asyncio.create_task(watch.run())
+        task = asyncio.create_task(watch.run(changes.append))
         silent_s = cut_off.SILENT_S_MAX + 1
-        await until(lambda: watch.is_cut_off)
+        await until(watch.is_cut_off)
         silent_s = 0.0
-        await until(lambda: not watch.is_cut_off)
+        assert not watch.is_cut_off()
+        await until(lambda: changes == [True, False])
         task.cancel()
 
     asyncio.run(main())

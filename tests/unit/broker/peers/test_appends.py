@@ -16,6 +16,7 @@ from klamm.proto.errors import ErrorCode, KafkaError
 from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from klamm.proto.identifiers import TopicIdPartition
 from klamm.proto.records.batch import check_batch
+from klamm.transport.timeouts import GrowingTimeouts
 
 PARTITION = TopicIdPartition(uuid4(), 0)
 NONE, LOST = ErrorCode.NONE, ErrorCode.NETWORK_EXCEPTION
@@ -28,6 +29,7 @@ class Leader:
         self._errors = chain(errors, repeat(errors[-1]))
         self._producer_ids = count(100)
         self.seen: list[tuple[int, int]] = []  # producer id and sequence
+        self.timeouts = GrowingTimeouts()
         self.appends = Appends(self, self._new_producer_id)  # type: ignore[arg-type]
 
     async def _new_producer_id(self) -> Any:

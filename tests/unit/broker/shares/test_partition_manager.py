@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from typing import Any
 from unittest import TestCase
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from harness.kafka_listener import soon
@@ -15,9 +16,10 @@ from klamm.broker.monitoring.share_metrics import share_families
 from klamm.broker.replication.partition import Partition
 from klamm.broker.shares import leased_state
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits, Progress
-from klamm.broker.shares.leased_state import LEASE_MS, STORED_TIMEOUT_MS
+from klamm.broker.shares.leased_state import STORED_TIMEOUT_MS
 from klamm.broker.shares.share_member import ShareMember
-from klamm.broker.shares.stored_state import Snapshot
+from klamm.broker.shares.snapshot_codec import check_snapshot, decode_snapshot, encode_snapshot
+from klamm.broker.shares.stored_state import LEASE_MS, Snapshot
 from klamm.cluster.process.eager_start import start_eagerly
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX, LeaderEpoch, Offset, ProducerEpoch, ProducerId
@@ -346,20 +348,37 @@ async def test_so_are_those_below_a_start_offset_that_no_leader_has_loaded(it: S
 
 
 @with_share_leader()
-async def test_a_coordinator_that_answers_too_late_for_the_lease_is_logged_once(it: ShareLeader) -> None:
-    member, check = it.member("a"), it.store.check
+async def test_a_new_leader_waits_for_as_long_as_the_stored_lease(it: ShareLeader) -> None:
+    await it.fill(1)
+    for change in (it.broker.cluster.fence, it.broker.cluster.unfence):
+        change(1)
+        await it.replay()
+    stored = Snapshot(0, leader_epoch=0, lease_ms=8 * LEASE_MS)
+    it.store.snapshots[it.partition()] = decode_snapshot(check_snapshot(encode_snapshot(stored)))
+    with patch.object(leased_state, "asyncio", wraps=asyncio) as seen:
+        seen.sleep = AsyncMock()
+        assert await ranges(take(it.member("a"))) == [(0, 0, 1)]
+    seen.sleep.assert_awaited_once_with(stored.lease_ms / 1000)
+
+
+@with_share_leader()
+async def test_the_lease_follows_the_time_that_the_coordinator_takes(it: ShareLeader) -> None:
+    member, check, write = it.member("a"), it.store.check, it.store.write
     await it.fill(1)
     await take(member)
 
-    async def slow_check(*arguments: Any) -> ErrorCode:
-        it.skip(LEASE_MS + 1 if it.store.calls.count("check") < 3 else 0)
-        return await check(*arguments)
+    async def slowly(call: Any, *arguments: Any) -> Any:
+        await asyncio.sleep(0)
+        it.skip(2 * LEASE_MS)
+        return await call(*arguments)
 
     it.skip(LEASE_MS + 1)
-    with patch.object(it.store, "check", slow_check), patch.object(leased_state, "_log") as log:
+    with patch.multiple(it.store, check=partial(slowly, check), write=partial(slowly, write)):
         await it.fill(1)
         assert await ranges(take(member)) == [(1, 1, 1)]
-    assert [call.args[0].split()[0] for call in log.warning.call_args_list] == ["share_coordinator_too_slow"]
+        assert it.store.snapshots[it.partition()].lease_ms > 2 * LEASE_MS  # a successor waits for this long
+    await say(it, member, 0, 1, ACCEPT)
+    await soon(lambda: it.store.snapshots[it.partition()].lease_ms == LEASE_MS)
 
 
 @with_share_leader(racks=("", ""))

@@ -1,0 +1,54 @@
+"""A broker that is cut off sends its clients away. One whose controllers are down does not."""
+
+from __future__ import annotations
+
+import asyncio
+
+from aiokafka import AIOKafkaConsumer, TopicPartition
+from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
+from simulator.worlds.cluster import ClusterWorld, Node, simulate
+
+
+def read_across_a_cut(*, of_controllers: bool) -> bool:
+    """Cuts off the leader, or all controllers. Returns whether the leader then calls itself cut off."""
+
+    async def client(world: ClusterWorld, apart: list[Node]) -> None:
+        async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
+            await admin.create_topics([NewTopic("t", replica_assignments={0: [1, 2, 3]})])
+        async with (
+            AsyncProducer(bootstrap_servers=world.bootstrap_servers) as producer,
+            AIOKafkaConsumer(bootstrap_servers=world.kafka_bootstrap_servers, auto_offset_reset="earliest") as consumer,
+        ):
+            consumer.assign([TopicPartition("t", 0)])
+            await producer.send_and_wait("t", b"before")
+            assert (await consumer.getone()).value == b"before"
+            for one in apart:
+                for other in (node for node in world.nodes if node is not one):
+                    world.network.cut(one.host, other.host)
+                    world.network.cut(other.host, one.host)
+            waiting = asyncio.ensure_future(consumer.getone())
+            await asyncio.sleep(25)
+            await producer.send_and_wait("t", b"after")
+            assert (await waiting).value == b"after"
+
+    async def main(world: ClusterWorld) -> bool:
+        world.start()
+        await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")
+        await asyncio.sleep(1)
+        leader = world.brokers[1]
+        apart: list[Node] = [*world.controllers.values()] if of_controllers else [leader]
+        task = world.client("client", 1).run(lambda: world.loop.create_task(client(world, apart)))
+        await world.until(task.done, "the client ends")
+        task.result()
+        assert leader.server is not None and not world.failures
+        return leader.server.components.cut_off.is_cut_off()
+
+    return simulate(1, main)
+
+
+def test_a_kafka_consumer_leaves_a_leader_that_is_cut_off() -> None:
+    assert read_across_a_cut(of_controllers=False)
+
+
+def test_brokers_go_on_serving_without_controllers() -> None:
+    assert not read_across_a_cut(of_controllers=True)
