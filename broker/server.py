@@ -227,6 +227,9 @@ class BrokerServer:
             asyncio.create_task(
                 components.connections.run(config.listen.host, self._grpc.port), name="connection-watch"
             ),
+            asyncio.create_task(
+                components.service.parts.callers.forget_closed(components.connections.open_peers), name="callers"
+            ),
         )
         self._serving = True
         self._serving_since_ms = self._clock.monotonic_ms()

@@ -241,10 +241,10 @@ def delete_groups(
     yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
-    """Delete groups without members, and their offsets."""
+    """Delete groups without members, and their offsets and settings."""
     what = f"group{'s' if len(groups) > 1 else ''} {', '.join(groups)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(groups, lambda: _names(admin)):
-        confirm(f"Delete {what} with all offsets", bootstrap_servers, yes=yes)
+        confirm(f"Delete {what} with all offsets and settings", bootstrap_servers, yes=yes)
         admin.delete_consumer_groups(groups)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 

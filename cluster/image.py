@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from typing import Final
 
 from ..proto.identifiers import (
     NONE_ID,
@@ -24,6 +25,7 @@ from ..proto.identifiers import (
 from ..proto.metadata_pb2 import (
     AccessControlEntryRecord,
     ConfigRecord,
+    DeletedTopicsRecord,
     MetadataRecord,
     PartitionRecord,
     ScramCredentialRecord,
@@ -63,6 +65,10 @@ __all__ = [
     "TopicImage",
 ]
 
+DELETED_TOPICS_MAX: Final = 10_000
+"""How many deletions are remembered, so that a broker that was down can tell a deleted topic from an unknown one."""
+_ID_BYTES: Final = 16
+
 ConfigResourceKey = tuple[int, str]
 """Resource type (Kafka's number) and name."""
 ScramKey = tuple[str, ScramMechanism]
@@ -99,6 +105,7 @@ class MetadataImage:
     scram_credentials: Mapping[ScramKey, ScramCredential] = field(default_factory=dict)
     quotas: Quotas = field(default_factory=dict)
     recovery: Recovery = field(default_factory=Recovery)
+    deleted_topic_ids: bytes = field(default=b"", repr=False)  # the latest ones, joined, oldest first
 
     @classmethod
     def empty(cls) -> MetadataImage:
@@ -154,6 +161,12 @@ class MetadataImage:
                 yield client_quota_record(entity, key, limit)
         if self.recovery.offset:  # after the settings, whose records would count as somebody setting them again
             yield self.recovery.to_record()
+        if self.deleted_topic_ids:
+            yield MetadataRecord(deleted_topics=DeletedTopicsRecord(topic_ids=self.deleted_topic_ids))
+
+    def was_deleted(self, topic_id: TopicId) -> bool:
+        """True if somebody is known to have deleted this topic. A missing topic alone proves nothing (rule 24)."""
+        return topic_id not in self.topic_names and self.deleted_topic_ids.find(topic_id.bytes) % _ID_BYTES == 0
 
     def topic_by_id(self, topic_id: TopicId) -> TopicImage | None:
         """Returns the topic with this id, if there is one."""
@@ -261,6 +274,7 @@ class _Replay:
     access_rules: dict[AccessControlEntry, None] | None = None
     scram_credentials: dict[ScramKey, ScramCredential] | None = None
     quotas: dict[QuotaEntity, Mapping[str, float]] | None = None
+    deleted_topic_ids: bytearray = field(default_factory=bytearray)  # in addition to those of `image`
 
     def __post_init__(self) -> None:
         self.partition_count = self.image.partition_count
@@ -284,6 +298,9 @@ class _Replay:
                 name = names[topic_id]
                 changed[name] = replace(changed[name], partitions=tuple(partitions))
             topics = changed
+        deleted = image.deleted_topic_ids
+        if self.deleted_topic_ids:
+            deleted = (deleted + self.deleted_topic_ids)[-_ID_BYTES * DELETED_TOPICS_MAX :]
         return MetadataImage(
             end_offset=end_offset,
             cluster_id=self.cluster_id,
@@ -302,6 +319,7 @@ class _Replay:
             scram_credentials=image.scram_credentials if self.scram_credentials is None else self.scram_credentials,
             quotas=image.quotas if self.quotas is None else self.quotas,
             recovery=self.recovery,
+            deleted_topic_ids=deleted,
         )
 
     def replay(self, record: MetadataRecord) -> None:
@@ -334,6 +352,8 @@ class _Replay:
             self._quota(record.client_quota.quota)
         elif kind == "recovery":
             self.recovery = Recovery.from_record(record.recovery)
+        elif kind == "deleted_topics":
+            self.deleted_topic_ids += record.deleted_topics.topic_ids
         else:
             self._broker(record, kind)
 
@@ -406,6 +426,7 @@ class _Replay:
         assert self.topics is not None and self.topic_names is not None
         invariant(topic_id in self.topic_names, f"unknown topic id {topic_id} removed")
         name = self.topic_names.pop(topic_id)
+        self.deleted_topic_ids += topic_id.bytes
         touched = self.partitions.pop(topic_id, None)
         topic = self.topics.pop(name)
         self.recovery = self.recovery.without(name)

@@ -39,8 +39,8 @@ class MetadataLog:
         self._records_max = records_max
         self._bytes_max = bytes_max
         self._start_offset = 0
-        self._records: list[MetadataRecord] = []  # _records[n] has offset _start_offset + n
-        self._sizes: list[int] = []
+        # _records[n] has offset _start_offset + n. They are encoded, because a message takes several times the memory.
+        self._records: list[bytes] = []
         self._ends: list[bool] = []  # whether the record is the last of its command
         self._bytes = 0
         self._changed = asyncio.Event()
@@ -59,11 +59,9 @@ class MetadataLog:
         """Appends the records of one committed command, and wakes the readers."""
         before_bytes = self._bytes
         for record in records:
-            size = record.ByteSize()
-            self._records.append(record)
-            self._sizes.append(size)
+            self._records.append(record.SerializeToString())
             self._ends.append(False)
-            self._bytes += size
+            self._bytes += len(self._records[-1])
         if records:
             self._ends[-1] = True
         self._records_max = max(self._records_max, _COMMANDS * len(records))
@@ -75,7 +73,6 @@ class MetadataLog:
         """Drops the tail, because the state came from a snapshot that ends at `end_offset`."""
         self._start_offset = end_offset
         self._records.clear()
-        self._sizes.clear()
         self._ends.clear()
         self._bytes = 0
         self.wake()
@@ -94,13 +91,13 @@ class MetadataLog:
         if first >= len(self._records):
             return None
         last, taken = first, 0
-        while last < len(self._records) and (last == first or taken + self._sizes[last] <= bytes_max):
-            taken += self._sizes[last]
+        while last < len(self._records) and (last == first or taken + len(self._records[last]) <= bytes_max):
+            taken += len(self._records[last])
             last += 1
         return MetadataBatch(
             base_offset=offset,
             end_offset=self._start_offset + last,
-            records=self._records[first:last],
+            records=map(MetadataRecord.FromString, self._records[first:last]),
             mid_command=not self._ends[last - 1],
         )
 
@@ -122,10 +119,9 @@ class MetadataLog:
         while drop < len(self._records) and (
             len(self._records) - drop > self._records_max // 2 or left > self._bytes_max // 2
         ):
-            left -= self._sizes[drop]
+            left -= len(self._records[drop])
             drop += 1
         del self._records[:drop]
-        del self._sizes[:drop]
         del self._ends[:drop]
         self._start_offset += drop
         self._bytes = left

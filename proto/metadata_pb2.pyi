@@ -621,6 +621,28 @@ class RecoveryRecord(_message.Message):
 Global___RecoveryRecord: _TypeAlias = RecoveryRecord  # noqa: Y015
 
 @_typing.final
+class DeletedTopicsRecord(_message.Message):
+    """The topics that were deleted last. Only snapshots have this record."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_IDS_FIELD_NUMBER: _builtins.int
+    topic_ids: _builtins.bytes
+    """16 bytes each, oldest first"""
+    def __init__(
+        self,
+        *,
+        topic_ids: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["topic_ids", b"topic_ids"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeletedTopicsRecord: _TypeAlias = DeletedTopicsRecord  # noqa: Y015
+
+@_typing.final
 class MetadataRecord(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -638,6 +660,7 @@ class MetadataRecord(_message.Message):
     SCRAM_CREDENTIAL_FIELD_NUMBER: _builtins.int
     CLIENT_QUOTA_FIELD_NUMBER: _builtins.int
     RECOVERY_FIELD_NUMBER: _builtins.int
+    DELETED_TOPICS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def register_broker(self) -> Global___RegisterBrokerRecord: ...
     @_builtins.property
@@ -666,6 +689,8 @@ class MetadataRecord(_message.Message):
     def client_quota(self) -> Global___ClientQuotaRecord: ...
     @_builtins.property
     def recovery(self) -> Global___RecoveryRecord: ...
+    @_builtins.property
+    def deleted_topics(self) -> Global___DeletedTopicsRecord: ...
     def __init__(
         self,
         *,
@@ -683,12 +708,13 @@ class MetadataRecord(_message.Message):
         scram_credential: Global___ScramCredentialRecord | None = ...,
         client_quota: Global___ClientQuotaRecord | None = ...,
         recovery: Global___RecoveryRecord | None = ...,
+        deleted_topics: Global___DeletedTopicsRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota", "recovery"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota", "recovery", "deleted_topics"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 

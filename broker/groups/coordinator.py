@@ -17,8 +17,10 @@ from typing import Final
 
 from ...cluster.clock import Clock
 from ...cluster.image import MetadataImage
+from ...proto.command_pb2 import Command
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, LeaderEpoch, TopicId, TopicPartition
+from ...proto.metadata_pb2 import CONFIG_RESOURCE_GROUP
 from ...proto.records.transaction_marker import TransactionMarker
 from ..coordination.coordinator import Coordinator
 from ..coordination.keys import fits
@@ -106,6 +108,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             too_long=ErrorCode.INVALID_GROUP_ID,
         )
         self._config = config
+        self._submit = submit
         self.settings: Final = SettingsOfGroups(config, lambda: self._image)
         self._refresh = MetadataRefresh(lambda: self._image, submit)
         self._commit_topics = CommitTopics(clock, lambda: self._image, self._refresh)
@@ -429,8 +432,17 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return await ask_each(group_ids, describe)
 
     async def delete_groups(self, group_ids: Sequence[str]) -> list[ErrorCode]:
-        async def delete(group_id: str) -> ErrorCode:
-            shard = self._shard(group_id)
-            return shard if isinstance(shard, ErrorCode) else await self.share_offsets.delete_group(shard, group_id)
+        """Deletes groups without members, with their offsets and their settings."""
+        return await ask_each(group_ids, self._delete_group)
 
-        return await ask_each(group_ids, delete)
+    async def _delete_group(self, group_id: str) -> ErrorCode:
+        """A group that has only settings is deleted too, so a retry completes a deletion that was interrupted."""
+        shard = self._shard(group_id)
+        error = shard if isinstance(shard, ErrorCode) else await self.share_offsets.delete_group(shard, group_id)
+        if error not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND) or not self._image.group_overrides(group_id):
+            return error
+        command = Command()
+        resources = command.incremental_alter_configs.resources
+        resources.add(resource_type=CONFIG_RESOURCE_GROUP, resource_name=group_id, replace=True)
+        response = await self._submit(command, self._config.offsets_commit_timeout_ms)
+        return ErrorCode.COORDINATOR_NOT_AVAILABLE if response.error_code else ErrorCode.NONE

@@ -18,6 +18,8 @@ from ..coordination.client_connection import Attempt, ClientConnection, LastConn
 
 PRODUCERS_MAX: Final = 10_000
 """The limit for one partition of __consumer_offsets. Fewer producers than this commit while a request is delayed."""
+KEPT_MS: Final = 1_800_000
+"""A producer that has not committed for this long is forgotten. No network delays a request that much."""
 
 
 class LateCommits:
@@ -26,17 +28,16 @@ class LateCommits:
     def __init__(self, since_ms: int) -> None:
         """`since_ms` is when this broker became the coordinator. Times are monotonic."""
         self._since_ms = since_ms
-        self._last: OrderedDict[ProducerId, LastConnection] = OrderedDict()
+        self._last: OrderedDict[ProducerId, tuple[int, LastConnection]] = OrderedDict()  # with the time of its use
 
     def __len__(self) -> int:
         return len(self._last)
 
     def holds_back(self, producer_id: ProducerId, origin: ClientConnection | Attempt, now_ms: int) -> bool:
         """True if the commit may be late, and must be sent again. Otherwise it must be written now."""
-        last = self._last.get(producer_id)
-        if last is None:
-            last = self._last[producer_id] = LastConnection(self._since_ms)
-        self._last.move_to_end(producer_id)
-        if len(self._last) > PRODUCERS_MAX:
+        known = self._last.pop(producer_id, None)
+        last = LastConnection(self._since_ms) if known is None else known[1]
+        self._last[producer_id] = now_ms, last
+        while len(self._last) > PRODUCERS_MAX or next(iter(self._last.values()))[0] < now_ms - KEPT_MS:
             self._last.popitem(last=False)
         return last.holds_back(origin, now_ms)

@@ -19,7 +19,7 @@ from ...cluster.delta import BrokerDelta, LocalPartition, MetadataDelta
 from ...cluster.image import MetadataImage, PartitionImage
 from ...cluster.topic_config import TopicConfig
 from ...proto.errors import ErrorCode, KafkaStorageError
-from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition
+from ...proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicIdPartition, TopicPartition
 from ...transport.cancellation import end_tasks
 from ..log.disk_gauge import DiskGauge
 from ..log.disks.log_dirs import LogDirs
@@ -584,6 +584,9 @@ class Partitions:
         config, log_config = self._configs_of(local.topic.name, topic_id_partition.topic_id)
         try:
             correct_topic_id(self._log_dirs, local, self._image, self.broker_id)
+            earlier = self._log_dirs.logs.key_of(TopicPartition(local.topic.name, key[1]))
+            if earlier is not None and self._is_of_deleted_topic(earlier):
+                self._log_dirs.delete(earlier)
             if check_topic_id_conflict(self._log_dirs, local, self._image, self.broker_id, self.problems):
                 self.conflicts.folders_changed()
             log = self._log_dirs.create(local.topic.name, topic_id_partition.topic_id, key[1], log_config)
@@ -610,6 +613,10 @@ class Partitions:
         self.repairs.watch(partition)
         self._missing_records.replica_created(partition)
         return partition
+
+    def _is_of_deleted_topic(self, key: TopicIdPartition) -> bool:
+        image = self._image
+        return image.was_deleted(key.topic_id) and not has_wrong_topic_id(self._log_dirs, key, image, self.broker_id)
 
     def _remove_deleted(self, local: LocalPartition) -> None:
         self._remove(local, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -665,8 +672,9 @@ class Partitions:
     def set_aside_strays(self, image: MetadataImage) -> int:
         """Sets aside logs of unknown topics and of partitions without a replica here (rule 24). Returns their number.
 
-        They are renamed, never deleted. Call this once, when `image` is known to be current (rule 20): before that, any
-        topic may seem unknown. A log that already belongs to a replica was assigned by metadata newer than `image`.
+        They are renamed, unless the metadata record that their topic was deleted. Call this once, when `image` is known
+        to be current (rule 20): before that, any topic may seem unknown. A log that already belongs to a replica was
+        assigned by metadata newer than `image`.
         """
         strays = []
         for key in self._log_dirs.logs:
@@ -677,7 +685,10 @@ class Partitions:
                 strays.append(key)
         for key in strays:
             try:
-                self._log_dirs.set_aside(key)
+                if self._is_of_deleted_topic(key):
+                    self._log_dirs.delete(key)
+                else:
+                    self._log_dirs.set_aside(key)
             except KafkaStorageError as error:
                 logger.error("log_set_aside_failed partition=%s error=%s", key, error)
         if strays:

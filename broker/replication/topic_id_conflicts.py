@@ -1,8 +1,9 @@
 """Handles logs that have the folder name of a replica but another topic id (rules 24 and 36).
 
-Most of them belong to a topic that was deleted and created again while this broker was down, and are set aside. But if
-its leader epochs show that a log is the replica's own, it is replaced by an empty one only when the replica can no
-longer be elected. The same goes for a log that has a replica's topic id, in a folder with another name (rule 40).
+Most of them belong to a topic that was deleted and created again while this broker was down, and are deleted or set
+aside. But if its leader epochs show that a log is the replica's own, it is replaced by an empty one only when the
+replica can no longer be elected. The same goes for a log that has a replica's topic id, in a folder with another name
+(rule 40).
 """
 
 from __future__ import annotations

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import OrderedDict
-from collections.abc import Callable, Iterator, Set
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator, Set
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -31,6 +32,9 @@ from .peer import client_host, client_id, client_software, peer_address
 
 CALLERS_MAX: Final = 10_000
 """The caller that has been silent for longest makes room. It is listed again after its next call."""
+_TIDY_SECONDS: Final = 60.0
+_NEW_CALLERS_MIN: Final = 100
+"""Fewer new callers are not worth a search through all sockets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +112,20 @@ class Callers:
             yield
         finally:
             del self._streams[stream]
+
+    async def forget_closed(self, open_peers: Callable[[], Awaitable[Set[tuple[str, int]]]]) -> None:
+        """Drops the notes of closed connections now and then, until it is cancelled."""
+        kept = 0
+        while True:
+            await asyncio.sleep(_TIDY_SECONDS)
+            if len(self._callers) >= min(kept + _NEW_CALLERS_MIN, CALLERS_MAX):
+                with suppress(OSError):  # no file descriptor is left for the search
+                    began_ms, peers = self._clock.monotonic_ms(), await open_peers()
+                    for peer, caller in tuple(self._callers.items()):
+                        host, port = peer_address(peer)
+                        if caller.last_ms < began_ms and (normal_host(host), port) not in peers:
+                            del self._callers[peer]
+                    kept = len(self._callers)
 
     def connections(self, open_peers: Set[tuple[str, int]]) -> Iterator[OpenConnection]:
         """Those of the open connections over which a client has made a call. Hosts have the form of `normal_host`."""

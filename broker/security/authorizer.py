@@ -22,6 +22,8 @@ logger = logging.getLogger(__name__)
 
 DECISIONS_MAX: Final = 100_000
 """Remembered decisions. With more, it forgets all of them."""
+KEPT_MS: Final = 300_000
+"""It also forgets them this often while new questions come, because many users, groups and topics never return."""
 _NAME_LENGTH_MAX: Final = 249
 """Decisions about longer names are not remembered: clients can make up any number of them, and fill the memory."""
 
@@ -37,6 +39,7 @@ class Authorizer:
         self.denials = 0  # since the start, also those that the log has left out
         self._has_warned = False
         self._rules: AccessRules | None = None
+        self._forget_ms = 0
         self._known: dict[Question, bool] = {}
         self._any: dict[tuple[str, str, Operation, ResourceType], bool] = {}
 
@@ -74,6 +77,8 @@ class Authorizer:
         question = Question(client.principal, client.host, operation, resource_type, name)
         allowed = self._known.get(question)
         if allowed is None:
+            if (now_ms := self._clock.monotonic_ms()) >= self._forget_ms:
+                self._forget_ms, self._known, self._any = now_ms + KEPT_MS, {}, {}
             allowed = self._authorization.allows(rules, *question)
             if len(name) <= _NAME_LENGTH_MAX:
                 self._known[question] = allowed

@@ -32,6 +32,8 @@ NAME_LENGTH_MAX: Final = 249
 """Of client ids. Those that begin alike share a quota: longer ones would fill the memory."""
 REMEMBERED_MAX: Final = 10_000
 """Limits that were looked up, rates and turns. Clients choose their client ids, so there can be any number."""
+TIDY_MS: Final = 60_000
+"""While new clients come, those that have gone are forgotten this often."""
 LOOK_MS: Final = 1_000
 """An operator may raise the quota during a pause."""
 
@@ -62,6 +64,7 @@ class ClientQuotas:
         self._clock = clock
         self._random = Random(0)  # need not be secret, and a simulation must be repeatable
         self._quotas: Quotas | None = None  # those that `_limits` are from
+        self._tidy_ms = 0
         self._limits: dict[tuple[str, str, str], _Limit | None] = {}
         self._usages: dict[tuple[str, QuotaEntity], _Usage] = {}
         self._fetch_turns_ms: dict[tuple[QuotaEntity, Hashable], int] = {}  # when they begin
@@ -205,6 +208,9 @@ class ClientQuotas:
             self._quotas, self._limits = quotas, {}
         asked = key, user, client_id[:NAME_LENGTH_MAX]
         if asked not in self._limits:
+            if (now_ms := self._clock.monotonic_ms()) >= self._tidy_ms:
+                self._tidy_ms, self._limits = now_ms + TIDY_MS, {}
+                self._forget_unused(now_ms)
             self._limits[asked] = quota_of_client(quotas, user, asked[2], key)
         return self._limits[asked]
 
@@ -212,12 +218,14 @@ class ClientQuotas:
         usage = self._usages.get((key, sharers))
         if usage is None:
             if len(self._usages) >= REMEMBERED_MAX:
-                # Those that equal new ones can go. If there are none, the oldest goes.
-                self._usages = {each: old for each, old in self._usages.items() if not old.is_forgotten(now_ms)}
+                self._forget_unused(now_ms)
                 if len(self._usages) >= REMEMBERED_MAX:
                     self._usages.pop(next(iter(self._usages)))
             usage = self._usages[key, sharers] = _Usage()
         return usage
+
+    def _forget_unused(self, now_ms: int) -> None:
+        self._usages = {each: old for each, old in self._usages.items() if not old.is_forgotten(now_ms)}
 
 
 def _forget_oldest(turns: dict[Any, Any]) -> None:

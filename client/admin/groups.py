@@ -128,7 +128,7 @@ class AsyncGroupAdmin:
             await self._with_coordinator(group_id, "commit", commit)
 
     async def delete_consumer_groups(self, group_ids: Iterable[str]) -> None:
-        """Deletes groups and their committed offsets.
+        """Deletes groups, with their committed offsets and their settings.
 
         :raises NonEmptyGroupError, GroupIdNotFoundError: for the first group that failed; those before it are deleted
         """

@@ -40,7 +40,7 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
         return groups
 
     async def delete_share_groups(self, group_ids: Iterable[str]) -> None:
-        """Deletes share groups, and all that they know of their records.
+        """Deletes share groups, with their settings and all that they know of their records.
 
         :raises GroupIdNotFoundError: a group does not exist, or is of another type; none was deleted
         :raises NonEmptyGroupError: for the first group with members; those before it are deleted

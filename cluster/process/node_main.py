@@ -2,8 +2,8 @@
 
 It prints one line on stdout when it serves, `READY node=broker-1 pid=... grpc=host:port ... version=... build=...`.
 Its log goes to stderr.
-SIGTERM and SIGINT stop it in order. SIGHUP makes it look at once for new certificates. SIGUSR1 logs how many tasks and
-objects it holds. If the nodes talk through sockets on one machine, SIGUSR2 closes its connections to the others.
+SIGTERM and SIGINT stop it in order. SIGHUP makes it look at once for new certificates. SIGUSR1 logs what it holds
+(`census.py`). If the nodes talk through sockets on one machine, SIGUSR2 closes its connections to the others.
 
 Exit codes: 0 stopped in order; 1 failed, and another start may help; 2 the configuration or a data folder needs a
 human. In the last two cases the end of stderr says why.
@@ -18,8 +18,7 @@ import os
 import platform
 import signal
 import sys
-from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
@@ -30,6 +29,7 @@ from ...transport.local_sockets import close_connections_to_nodes
 from ...transport.node_network import NodeNetwork
 from ...transport.tls.certificates import look_at_all, watch_all
 from .allocator import return_freed_memory
+from .census import log_census
 from .grpc_threads import read_without_pool
 from .log_format import log_to_stderr, report_to_starter
 from .monitoring.config import MonitoringConfig
@@ -45,7 +45,6 @@ _LOOK_SECONDS: Final = 0.05
 _TASK_OF_A_CALL: Final = "_schedule_rpc_coro"
 _CALLS_END_S_MAX: Final = 1.0
 _VERSION_FIELDS: Final = f"version={__version__} build={BUILD}"
-KINDS_MAX: Final = 20
 
 
 class Node(Monitored, Protocol):
@@ -215,23 +214,3 @@ def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
     except ImportError:
         return None
     return uvloop.Loop
-
-
-def log_census() -> None:
-    """Logs how many tasks and objects the node holds, on SIGUSR1. Compare two such lines to find a leak."""
-    kinds = [getattr(task.get_coro(), "__qualname__", "?") for task in asyncio.all_tasks()]
-    logger.info("census %s", census(kinds, sys.getallocatedblocks()))
-
-
-def census(kinds: Iterable[str], allocated_blocks: int) -> str:
-    """`tasks=3 blocks=81234 kinds=Fetcher.run:2,serve:1`: the most frequent kinds first, the rest counted together.
-
-    `kinds` has the qualified name of each task's coroutine; `allocated_blocks` comes from `sys.getallocatedblocks`.
-    """
-    counted = Counter(kinds)
-    shown = sorted(counted.items(), key=lambda each: (-each[1], each[0]))
-    words = [f"{kind}:{count}" for kind, count in shown[:KINDS_MAX]]
-    rest = sum(count for _, count in shown[KINDS_MAX:])
-    if rest:
-        words.append(f"others:{rest}")
-    return f"tasks={counted.total()} blocks={allocated_blocks} kinds={','.join(words)}"

@@ -116,6 +116,7 @@ def plan_recovery(
         secret=old.secret or (secret if users else b""),
         metadata_version=METADATA_VERSION,
         access_rules=AccessRules(dict.fromkeys(entries)),
+        deleted_topic_ids=b"",  # these metadata may be of another history than a broker's logs
     )
     unset = {
         name for name in named if not is_internal_topic(name) and (name in topics.adopted or not base.has_all_settings)

@@ -246,6 +246,7 @@ class ProducerSnapshots:
     def _discard(self, offset: int) -> None:
         """Only renames the file, because an append waits. Removing it can take seconds while the disk is busy."""
         path = self.path(offset)
+        self._unsynced.discard(offset)
         try:
             self._file_system.replace(path, path + DELETED_SUFFIX)
         except OSError:  # it is gone, or a full disk has no space for a longer name
@@ -262,6 +263,7 @@ class ProducerSnapshots:
         """Removes those from `begin` up to `end`."""
         for offset in [offset for offset in self._offsets if begin <= offset < end]:
             self._offsets.remove(offset)
+            self._unsynced.discard(offset)
             remove_if_present(self._file_system, self.path(offset))
 
 

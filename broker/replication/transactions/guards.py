@@ -39,6 +39,7 @@ _SEQUENCE_MASK: Final = 0x7FFFFFFF
 _HALF: Final = 1 << 30
 _MARKED_MAX: Final = 10_000
 """Producers whose last markers are remembered. For others, the coordinator is asked."""
+_MARKED_SPARE: Final = 100
 
 
 class UnjoinedBatch(Exception):  # not a failure
@@ -192,6 +193,9 @@ class TransactionGuards:
             self._marked[marker.producer_id] = marker.coordinator_epoch, marker.decision
             if len(self._marked) > _MARKED_MAX:
                 del self._marked[next(iter(self._marked))]
+            states = self._log.producer_states
+            if len(self._marked) > 2 * len(states) + _MARKED_SPARE:  # `added` ignores producers that the log forgot
+                self._marked = {each: last for each, last in self._marked.items() if states.get(each) is not None}
         guard = self._standing.get(marker.producer_id)
         if guard is None:
             return

@@ -204,11 +204,11 @@ MUTANTS: Final = (
     ),
     Mutant(
         "unknown_logs_deleted",
-        "At startup, logs of topics that are not in the metadata are deleted, and not set aside.",
+        "At startup, logs that the metadata do not assign to the broker are deleted, and not set aside.",
         "Rule 24",
         (24,),
         (rewrite(Partitions, "set_aside_strays", ("self._log_dirs.set_aside(key)", "self._log_dirs.delete(key)")),),
-        prefer=("topics",),
+        prefer=("operator",),
     ),
     Mutant(
         "compaction_drops_the_newest",

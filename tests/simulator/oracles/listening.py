@@ -102,7 +102,7 @@ class _Controllers:
         response = apply(machine, command, index, term)
         count = machine.image.end_offset - before
         if count and not self._oracles.world.damage.is_quorum_lost:
-            records = [record.SerializeToString(deterministic=True) for record in machine.log._records[-count:]]
+            records = machine.log._records[-count:]
             oracles = self._oracles
             oracles.metadata.applied(current_node_id(), command, records, machine.image, oracles.now_s)
         return response
@@ -266,9 +266,10 @@ class _Logs:
         broker_id = current_node_id()
         name = str(manager.logs[partition].topic_partition)
         delete(manager, partition)
-        gone = partition.topic_id in oracles.metadata.removed or (broker_id, partition) in oracles.metadata.unassigned
+        is_deleted = partition.topic_id in oracles.metadata.removed
+        gone = is_deleted or (broker_id, partition) in oracles.metadata.unassigned
         hosted = (broker_id, oracles.run_of(f"broker-{broker_id}"), partition) in oracles.hosted
-        if not gone or not hosted:
+        if not gone or not (hosted or is_deleted):
             why = "is still its replica" if not gone else "was never its to serve since it started"
             oracles.findings.report(24, f"broker {broker_id} deleted the log of {name} ({partition}), which {why}")
         oracles.logs.drop(broker_id, partition)

@@ -147,6 +147,29 @@ def test_rule_43_a_running_broker_that_the_recovery_has_not_read_deletes_nothing
     run(scenario)
 
 
+@pytest.mark.parametrize("since", ["nothing", "created again", "recovered"])
+def test_rule_24_a_topic_that_was_deleted_while_a_broker_was_down_goes_unless_the_history_is_new(since: str) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        (controller,), broker = cluster.controllers, cluster.brokers[2]
+        await cluster.create("gone")
+        await cluster.write("gone")
+        await cluster.stop([broker])
+        await cluster.admin(lambda admin: admin.delete_topics(["gone"]))
+        if since == "created again":
+            await cluster.create("gone")
+        elif since == "recovered":
+            await cluster.stop([controller])
+            cluster.recover([1], [1, 2])
+            controller.start()
+        broker.start()
+        await cluster.world.until(lambda: broker.serving, "the broker serves")
+        await asyncio.sleep(70)  # file.delete.delay.ms
+        left = {path.split("/")[-2].rpartition("-")[2] for path in broker.disk.contents() if "/gone-0" in path}
+        assert left == {"nothing": set(), "created again": {"0"}, "recovered": {"stray"}}[since]
+
+    run(scenario)
+
+
 def test_rule_43_one_old_copy_among_three_controllers_catches_up() -> None:
     async def scenario(cluster: Cluster) -> None:
         copies = {node: node.disk.contents() for node in cluster.controllers}

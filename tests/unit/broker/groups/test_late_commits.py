@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from klamm.broker.coordination.client_connection import SENDERS_MAX, Attempt, ClientConnection
-from klamm.broker.groups.late_commits import PRODUCERS_MAX, LateCommits
+from klamm.broker.groups.late_commits import KEPT_MS, PRODUCERS_MAX, LateCommits
 from klamm.proto.identifiers import ProducerId
 
 OLD, NEW = ClientConnection(1, 10), ClientConnection(2, 20)
@@ -35,3 +35,10 @@ def test_only_the_last_senders_are_remembered() -> None:
     for sender_id in range(SENDERS_MAX + 1):
         assert not commits.holds_back(ProducerId(7), Attempt(sender_id, 2), 1)
     assert [commits.holds_back(ProducerId(7), Attempt(sender_id, 1), 2) for sender_id in (1, 0)] == [True, False]
+
+
+def test_a_producer_that_has_gone_is_forgotten_long_before_the_table_is_full() -> None:
+    commits = LateCommits(0)
+    for producer_id, now_ms in ((1, 30), (2, 31), (1, KEPT_MS), (3, KEPT_MS + 32)):
+        assert not commits.holds_back(ProducerId(producer_id), NEW, now_ms)
+    assert len(commits) == 2 and commits.holds_back(ProducerId(1), OLD, KEPT_MS + 33)

@@ -7,6 +7,7 @@ import errno
 from collections.abc import Awaitable, Callable, Coroutine
 from random import Random
 from typing import Any
+from unittest.mock import patch
 from weakref import ReferenceType, ref
 
 import pytest
@@ -1091,7 +1092,10 @@ def test_rule_24_a_log_of_an_unknown_topic_is_set_aside_and_kept() -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
         await cluster.brokers[3].kill()  # type: ignore[index]
-        cluster.delete_topic("t")
+        with patch("klamm.cluster.image.DELETED_TOPICS_MAX", 1):
+            cluster.delete_topic("t")
+            cluster.controller.create_topic("later", 1, 1)
+            cluster.delete_topic("later")  # the metadata now lack "t", but no longer say why
         await cluster.brokers[3].start()  # type: ignore[index]
         third = cluster.brokers[3]  # type: ignore[index]
         await cluster.until(lambda: any("-stray" in folder for folder in third.disk.folders))

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from harness.fake_clock import FakeClock
 from harness.grpc_service import Call, Refused, grpc_service
+from harness.virtual_loop import run_virtual
 from klamm.broker.access.connections import OpenConnection
 from klamm.broker.rpc import client_listing, clients
 from klamm.client.admin.connections import joined
@@ -65,3 +66,19 @@ def test_grpc_callers_are_listed_while_their_sockets_are_open(monkeypatch: pytes
     with known.streaming(call(1)):
         assert [each.idle_ms for each in known.connections(sockets)] == [None]
     assert [each.idle_ms for each in known.connections(sockets)] == [20]
+
+
+def test_callers_with_closed_connections_are_forgotten_but_not_one_that_came_during_the_search() -> None:
+    clock = FakeClock()
+    known = clients.Callers(clock)
+    for port in range(1, 201):
+        known.saw(call(port), "shop", "User:ann")
+    clock.advance(10)
+
+    async def open_peers() -> set[tuple[str, int]]:
+        known.saw(call(300), "shop", "User:ann")
+        return {("127.0.0.1", 7)}
+
+    with pytest.raises(TimeoutError):
+        run_virtual(lambda _: asyncio.wait_for(known.forget_closed(open_peers), 100))
+    assert [each.port for each in known.connections({("127.0.0.1", port) for port in range(400)})] == [7, 300]

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 from harness.fake_clock import FakeClock
-from klamm.broker.security.authorizer import Authorizer
+from klamm.broker.security.authorizer import KEPT_MS, Authorizer
 from klamm.broker.security.identity import ClientIdentity
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import access_control_record
@@ -93,3 +93,11 @@ def test_without_an_authorizer_everything_is_allowed() -> None:
     authorizer = World(Authorization()).authorizer
     assert not authorizer.enabled
     assert authorizer.allows(ANN, *READ_ORDERS)
+
+
+def test_decisions_about_names_that_do_not_return_are_forgotten() -> None:
+    world = World(Authorization(True))
+    for number in range(100):
+        assert not world.authorizer.allows(ANN, Operation.READ, ResourceType.GROUP, f"group-{number}", audited=False)
+        world.clock.advance(KEPT_MS // 10)
+    assert len(world.authorizer._known) <= 10

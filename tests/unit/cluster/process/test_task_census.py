@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from klamm.cluster.process.node_main import KINDS_MAX, census
+import gc
+
+import pytest
+from klamm.broker.replication.traffic import Traffic
+from klamm.cluster.process.census import KINDS_MAX, census, table_sizes
+from klamm.cluster.recovery import Recovery
 
 
 def test_tasks_are_counted_by_kind_the_most_frequent_first() -> None:
@@ -18,3 +23,13 @@ def test_rare_kinds_are_counted_together() -> None:
 
 def test_a_process_without_tasks() -> None:
     assert census([], 7) == "tasks=0 blocks=7 kinds="
+
+
+@pytest.mark.slow
+def test_tables_are_counted_in_classes_with_and_without_slots() -> None:
+    gc.collect()
+    before, traffic, recovery = table_sizes(), Traffic(), Recovery(unset_topics=frozenset("abc"))
+    for topic in recovery.unset_topics:
+        traffic.of(topic)
+    grown = table_sizes() - before
+    assert (grown["Traffic._topics"], grown["Recovery.unset_topics"]) == (3, 3)
