@@ -18,6 +18,8 @@ from pathlib import Path
 from random import Random, SystemRandom
 from typing import Any, Final
 
+from klamm.proto.build_info import BUILD
+
 from campaigns.chaos.campaign import CHAOS
 from campaigns.cluster.guard import new_folder, sweep_dead_campaigns
 from campaigns.damage.campaign import DAMAGE
@@ -49,7 +51,7 @@ def main(argv: list[str]) -> int:
         print(line)
     # The campaign's own clients log warnings during faults, which would drown its output.
     logging.basicConfig(filename=folder / "campaign.log", format="%(asctime)s %(levelname)s %(name)s %(message)s")
-    name = f"{arguments.campaign} with seed {arguments.seed}"
+    name = f"{arguments.campaign} with seed {arguments.seed} on the {BUILD} build"
     print(f"{name}, commit {_commit()}; its files are in {folder}", flush=True)
     try:
         report = run(campaign, _options(arguments, folder))
@@ -105,7 +107,6 @@ def _options(arguments: argparse.Namespace, folder: Path) -> Options:
         loopback=arguments.loopback,
         workers=arguments.workers,
         pace_s=arguments.pace_ms / 1000,
-        restarts=arguments.restarts,
     )
 
 
@@ -123,7 +124,11 @@ def _parse(argv: list[str]) -> argparse.Namespace:
         arguments.minutes, arguments.rounds = campaign.minutes, campaign.rounds
     elif (arguments.minutes or arguments.rounds or 0) <= 0:
         parser.error("the length must be greater than 0")
-    if arguments.secure is None and arguments.only:
+    arguments.workers = campaign.workers if arguments.workers is None else arguments.workers
+    arguments.pace_ms = campaign.pace_ms if arguments.pace_ms is None else arguments.pace_ms
+    if arguments.secure is None and campaign.prefers_secure:
+        arguments.secure = True
+    elif arguments.secure is None and arguments.only:
         arguments.secure = any(kinds[name].is_security_change for name in arguments.only)
     elif arguments.secure is None:
         arguments.secure = campaign.can_be_secure and Random(f"{arguments.seed} security").random() < 0.5
@@ -151,12 +156,11 @@ def _parser() -> argparse.ArgumentParser:
     add(
         "--secure",
         action=argparse.BooleanOptionalAction,
-        help="chaos: use TLS, logins and ACLs; by default, half of the seeds do",
+        help="chaos, soak: use TLS, logins and ACLs; by default, the soak and half of the seeds of chaos do",
     )
     add("--loopback", action="store_true", help="chaos: use no network namespaces, and so cut no links")
-    add("--workers", type=int, default=4, metavar="N", help="chaos, soak: threads for each client library (default: 4)")
-    add("--pace-ms", type=float, default=30, metavar="MS", help="chaos, soak: a thread's mean pause (default: 30)")
-    add("--restarts", type=int, default=3, choices=range(4), help="soak: brokers restarted each minute (default: 3)")
+    add("--workers", type=int, metavar="N", help="chaos, soak: threads for each client library (default: 4 and 2)")
+    add("--pace-ms", type=float, metavar="MS", help="chaos, soak: a thread's mean pause (default: 30 and 1000)")
     add("--clusters", type=int, default=4, metavar="N", help="damage: clusters that run at the same time (default: 4)")
     return parser
 

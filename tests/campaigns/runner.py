@@ -44,13 +44,18 @@ class Campaign(Generic[W]):
     rounds: int | None = None
     rounds_per_cluster: int | None = None
     """If set, the command splits longer runs over several clusters."""
+    workers: int = 4
+    pace_ms: float = 30
+    """The defaults of the options with these names."""
+    prefers_secure: bool = False
+    """If True, the cluster is secure unless the options say otherwise."""
     allows_logged_errors: bool = False
     """If False, a traceback or a fatal error in the log of a node fails the run."""
 
     @property
     def can_be_secure(self) -> bool:
         """True if the campaign can run with TLS, logins and ACLs."""
-        return any(kind.is_security_change for kind in self.faults)
+        return self.prefers_secure or any(kind.is_security_change for kind in self.faults)
 
 
 def run(campaign: Campaign[W], options: Options) -> Report:

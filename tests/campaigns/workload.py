@@ -38,7 +38,6 @@ class Options:
     loopback: bool = False
     workers: int = 4
     pace_s: float = 0.03
-    restarts: int = 3
 
 
 @dataclass(slots=True)

@@ -97,7 +97,8 @@ def test_nothing_is_written_to_a_topic_that_was_created_again(cluster: LocalClus
 
 
 def test_the_sample_of_the_page_registers_a_schema(cluster: LocalCluster, tmp_path: Path) -> None:
-    instance = Instance(cluster.bootstrap_servers, tmp_path / "sample.log", {})
+    settings = {"bootstrap.servers": cluster.bootstrap_servers, "listeners": "http://127.0.0.1:0"}
+    instance = Instance(settings, tmp_path / "sample.log", {})
     try:
         instance.wait_until_ready()
         program = sample("registry-api-register", {"http://127.0.0.1:8081": instance.url})

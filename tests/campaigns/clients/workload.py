@@ -54,6 +54,7 @@ class ClientWorkload(Workload):
     """One program for each client library, and the copiers."""
 
     segment_bytes = 1 << 20  # small, so that segments roll and old ones are read
+    copied_per_second = 20  # low, because the copiers write six times as many records, in small transactions
     environment: Mapping[str, str] = {}  # additional variables for the programs
 
     def __init__(self, cluster: Cluster, options: Options, report: Report) -> None:
@@ -76,7 +77,8 @@ class ClientWorkload(Workload):
         self.programs = ClientPrograms(cluster.network, settings)
         folder = options.folder / "copiers"
         settings = replace(settings, folder=folder, connections=write_connections(cluster, folder, COPIER))
-        self.copying = CopyWork(cluster, settings, {key: number for number, key in enumerate(ALL_PARTITIONS)})
+        numbers = {key: number for number, key in enumerate(ALL_PARTITIONS)}
+        self.copying = CopyWork(cluster, settings, numbers, self.copied_per_second)
 
     def start(self) -> None:
         self.programs.start()

@@ -10,6 +10,8 @@ import argparse
 import sys
 from time import perf_counter
 
+from klamm.proto.build_info import BUILD
+
 from campaigns.fuzz.campaign import campaign
 from campaigns.fuzz.plan import Who
 
@@ -24,7 +26,8 @@ def main() -> int:
     begun_s, failed = perf_counter(), False
     for who in attackers:
         failed |= campaign(who, given.frames // len(attackers), given.seed)
-    print(f"{given.frames} requests in {perf_counter() - begun_s:.0f} s, {'with faults' if failed else 'no fault'}")
+    outcome = "with faults" if failed else "no fault"
+    print(f"{given.frames} requests to the {BUILD} build in {perf_counter() - begun_s:.0f} s, {outcome}")
     return int(failed)
 
 

@@ -108,7 +108,9 @@ class Target:
         kafka = self.server._kafka
         assert kafka is not None
         self.listener, self.context = kafka, self.server.components.kafka_context
-        self.listener.limits.log = _Log(self)  # type: ignore[misc,assignment]
+        # The compiled build lets nobody replace the log itself, but its methods can be replaced.
+        log = _Log(self)
+        vars(self.listener.limits.log).update(info=log.info, exception=log.exception)
         (acceptor,) = self.listener._servers
         self._new_connection: Callable[[], Connection] = acceptor._new_connection  # type: ignore[attr-defined]
         for command in _first_commands():
@@ -242,7 +244,7 @@ class Neighbour:
 
 
 class _Log:
-    """Replaces the listener's `BoundedLog`, which leaves lines out."""
+    """Replaces the methods of the listener's `BoundedLog`, which leaves lines out."""
 
     def __init__(self, target: Target) -> None:
         self._target = target

@@ -2,6 +2,7 @@ import java.io.IOException;
 import java.io.OutputStream;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -11,16 +12,20 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
-/** worker.py with Kafka's own client: SERVERS GROUP TOPIC. It prints its journal until its input ends. */
+/** worker.py with Kafka's own client: GROUP TOPIC SETTING=VALUE... It prints its journal until its input ends. */
 public final class QueueWorker {
   public static void main(String[] arguments) {
     Thread inputReader = new Thread(QueueWorker::readInput);
     inputReader.setDaemon(true);
     inputReader.start();
     Map<String, Object> settings =
-        Map.of("bootstrap.servers", arguments[0], "group.id", arguments[1], "share.acknowledgement.mode", "explicit");
+        new HashMap<>(Map.of("group.id", arguments[0], "share.acknowledgement.mode", "explicit"));
+    for (int index = 2; index < arguments.length; index++) {
+      String[] setting = arguments[index].split("=", 2);
+      settings.put(setting[0], setting[1]);
+    }
     try (var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
-      consumer.subscribe(List.of(arguments[2]));
+      consumer.subscribe(List.of(arguments[1]));
       while (inputReader.isAlive()) {
         workOnce(consumer);
       }

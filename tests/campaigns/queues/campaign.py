@@ -52,7 +52,7 @@ def _choose_worker(fault: Injection[QueueWorkload]) -> str:
     return library
 
 
-def _kill_worker(fault: Injection[QueueWorkload]) -> None:
+def kill_worker(fault: Injection[QueueWorkload]) -> None:
     library = _choose_worker(fault)
     fault.workload.workers[library].kill()
     fault.workload.start_worker(library)
@@ -76,7 +76,7 @@ QUEUES: Final = Campaign(
         FaultKind("disconnect-leader", hit(a_leader, disconnected), _SECONDS),
         FaultKind("restart-leader", hit(a_leader, stopped), _SECONDS),
         FaultKind("kill-active-controller", hit(the_active_controller, killed), _SECONDS),
-        FaultKind("kill-worker", _kill_worker),
+        FaultKind("kill-worker", kill_worker),
         FaultKind("pause-worker", _pause_worker, _SECONDS),
     ),
     schedule=OneAtATime(),

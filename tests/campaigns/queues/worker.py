@@ -1,4 +1,7 @@
-"""A queue worker in Python: `LIBRARY SERVERS GROUP TOPIC`. It prints its journal (journal.py) until its input ends."""
+"""A queue worker in Python: `LIBRARY GROUP TOPIC SETTING=VALUE...`.
+
+It prints its journal (journal.py) until its input ends.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from campaigns.queues.journal import FLAKY, HOPELESS, POISON, SLOW
 
@@ -30,7 +33,7 @@ def outcome_of(job: str, delivery_count: int) -> str:
     return "ACCEPT"
 
 
-def with_sdk(servers: str, group: str, topic: str) -> None:
+def with_sdk(group: str, topic: str, connection: dict[str, Any]) -> None:
     from klamm.client import KafkaError, ShareConsumer
 
     def work() -> None:
@@ -44,7 +47,7 @@ def with_sdk(servers: str, group: str, topic: str) -> None:
                 if outcome == "ACCEPT":
                     note("accepted", name, job.delivery_count)
 
-    with ShareConsumer(topic, bootstrap_servers=servers, group_id=group) as queue, ThreadPoolExecutor() as pool:
+    with ShareConsumer(topic, **connection, group_id=group) as queue, ThreadPoolExecutor() as pool:
         threads = [pool.submit(work) for _ in range(_THREADS)]
         sys.stdin.read()
         queue.stop_taking()
@@ -52,12 +55,12 @@ def with_sdk(servers: str, group: str, topic: str) -> None:
         thread.result()
 
 
-def with_confluent(servers: str, group: str, topic: str) -> None:
+def with_confluent(group: str, topic: str, connection: dict[str, Any]) -> None:
     from confluent_kafka import AcknowledgeType, ShareConsumer
 
     input_reader = threading.Thread(target=sys.stdin.read, daemon=True)
     input_reader.start()
-    settings = {"bootstrap.servers": servers, "group.id": group, "share.acknowledgement.mode": "explicit"}
+    settings = {**connection, "group.id": group, "share.acknowledgement.mode": "explicit"}
     with ShareConsumer(settings) as consumer:
         consumer.subscribe([topic])
         while input_reader.is_alive():
@@ -77,4 +80,5 @@ def with_confluent(servers: str, group: str, topic: str) -> None:
 
 
 if __name__ == "__main__":
-    {"sdk": with_sdk, "confluent": with_confluent}[sys.argv[1]](*sys.argv[2:])
+    run = {"sdk": with_sdk, "confluent": with_confluent}[sys.argv[1]]
+    run(sys.argv[2], sys.argv[3], dict(each.split("=", 1) for each in sys.argv[4:]))

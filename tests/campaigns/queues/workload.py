@@ -33,7 +33,6 @@ _GROUP_SETTINGS: Final = {
 }
 _JOB_WEIGHTS: Final = {PLAIN: 900, FLAKY: 60, POISON: 20, HOPELESS: 15, SLOW: 5}
 _BURST: Final = 5
-_BURST_EVERY_S: Final = 0.025
 _WAIT_SECONDS_MAX: Final = 120
 
 
@@ -41,6 +40,7 @@ class QueueWorkload(Workload):
     """Each start of a worker writes a journal, which `journal.py` describes."""
 
     target_topics = (TOPIC,)
+    burst_every_s = 0.025
 
     def __init__(self, cluster: Cluster, options: Options, report: Report) -> None:
         super().__init__(cluster, options, report)
@@ -88,7 +88,7 @@ class QueueWorkload(Workload):
 
     def start_worker(self, library: str) -> None:
         journal = self.options.folder / f"{library}-{len(self.journals) + 1}.journal"
-        command, environment = [*self._commands[library], GROUP, TOPIC], self.cluster.client_environment
+        command, environment = self._commands[library], self.cluster.client_environment
         with journal.open("wb") as output:
             worker = ChildProcess(
                 f"worker {journal.stem}", command, journal.with_suffix(".log"), environment, stdout=output
@@ -99,7 +99,7 @@ class QueueWorkload(Workload):
     def _write(self) -> None:
         random, numbers = Random(self.options.seed), count()
         with Producer(**self.cluster.connection("klamm")) as producer:
-            while not self._stopping.wait(_BURST_EVERY_S):
+            while not self._stopping.wait(self.burst_every_s):
                 for kind in random.choices(list(_JOB_WEIGHTS), list(_JOB_WEIGHTS.values()), k=_BURST):
                     job = f"{kind}-{next(numbers)}"
                     sent = producer.send(TOPIC, job.encode(), partition=random.randrange(_PARTITIONS))
@@ -116,11 +116,17 @@ class QueueWorkload(Workload):
 
 
 def _worker_commands(cluster: Cluster) -> dict[str, list[str]]:
-    python, kafka = [sys.executable, "-P", "-m", "campaigns.queues.worker"], cluster.layout.kafka_bootstrap_servers
-    commands = {"sdk": [*python, "sdk", cluster.layout.bootstrap_servers], "confluent": [*python, "confluent", kafka]}
+    def arguments(library: str) -> list[str]:
+        return [GROUP, TOPIC, *(f"{name}={value}" for name, value in cluster.connection(library).items())]
+
+    python = [sys.executable, "-P", "-m", "campaigns.queues.worker"]
+    commands = {
+        "sdk": [*python, "sdk", *arguments("klamm")],
+        "confluent": [*python, "confluent", *arguments("confluent-kafka")],
+    }
     try:
         class_path = compiled(Path(__file__).with_name("QueueWorker.java"), KafkaTools().class_path)
     except NoKafkaToolsError as error:
         say(f"NOT TESTED: a worker with Kafka's Java client: {error}")
         return commands
-    return commands | {"java": [*JAVA, "-cp", class_path, "QueueWorker", kafka]}
+    return commands | {"java": [*JAVA, "-cp", class_path, "QueueWorker", *arguments("java")]}

@@ -6,6 +6,7 @@ Each writer owns a subject. It sends each request to a random instance, and at o
 from __future__ import annotations
 
 import json
+import ssl
 import subprocess
 import sys
 import threading
@@ -22,6 +23,7 @@ from klamm.client import Admin, NewTopic
 from klamm.registry.subjects import split
 
 from campaigns.child_process import ChildProcess
+from campaigns.cluster.certificates import clients_path
 from campaigns.cluster.cluster import Cluster
 from campaigns.workload import Options, Report, Workload
 
@@ -36,16 +38,15 @@ _TOPIC_CONFIGS: Final = {
     "min.cleanable.dirty.ratio": "0.01",
     "delete.retention.ms": str(TOMBSTONE_RETENTION_S * 1000),
 }
-_WRITES_BETWEEN_FAULTS: Final = 20
 _TIMEOUT_ERROR_CODE: Final = 50002
 
 
 class Instance(ChildProcess):
     """A process of the schema registry."""
 
-    def __init__(self, bootstrap_servers: str, log: Path, environment: Mapping[str, str]) -> None:
-        settings = (f"bootstrap.servers={bootstrap_servers}", "listeners=http://127.0.0.1:0")
-        command = [sys.executable, "-P", "-m", "klamm.registry", *(f"--set={each}" for each in settings)]
+    def __init__(self, settings: Mapping[str, str], log: Path, environment: Mapping[str, str]) -> None:
+        options = [f"--set={name}={value}" for name, value in settings.items()]
+        command = [sys.executable, "-P", "-m", "klamm.registry", *options]
         super().__init__(log.stem, command, log, environment, stdout=subprocess.PIPE)
         self.url = ""
 
@@ -62,6 +63,8 @@ class RegistryWorkload(Workload):
     """A writer raises `AssertionError` when a response contradicts its model."""
 
     target_topics = (TOPIC,)
+    awaited_writes = 20  # between two faults
+    pause_s = 0.0  # of each writer, between two changes
 
     def __init__(self, cluster: Cluster, options: Options, report: Report) -> None:
         super().__init__(cluster, options, report)
@@ -73,7 +76,15 @@ class RegistryWorkload(Workload):
         self.models: list[Model] = []
         """The final state of each subject. `finish` fills it."""
         limits = httpx.Limits(max_keepalive_connections=0)
-        self._http = httpx.Client(timeout=WAIT_SECONDS_MAX, trust_env=False, limits=limits)
+        connection, broker = cluster.connection("klamm"), cluster.layout.brokers[0]
+        self._settings = {name.replace("_", "."): value for name, value in connection.items()}
+        self._settings["listeners"] = f"{cluster.layout.registry_scheme}://{broker.host}:0"
+        login: dict[str, Any] = {}
+        if options.secure:
+            self._settings["ssl.keystore.location"] = str(clients_path(cluster.layout, broker))
+            login["auth"] = connection["sasl_plain_username"], connection["sasl_plain_password"]
+            login["verify"] = ssl.create_default_context(cafile=connection["ssl_cafile"])
+        self._http = httpx.Client(timeout=WAIT_SECONDS_MAX, trust_env=False, limits=limits, **login)
         self._pool = ThreadPoolExecutor(len(SUBJECTS))
         self._writers: list[Future[Model]] = []
         self._stopping = threading.Event()
@@ -106,7 +117,7 @@ class RegistryWorkload(Workload):
     def await_writes(self) -> None:
         """Waits until some more writes are acknowledged. Raises the error of a writer that has failed."""
         counts = self.report.counts
-        goal = counts["acknowledged"] + _WRITES_BETWEEN_FAULTS
+        goal = counts["acknowledged"] + self.awaited_writes
         self.cluster.wait_until(
             lambda: counts["acknowledged"] >= goal or any(writer.done() for writer in self._writers),
             timeout_s=WAIT_SECONDS_MAX,
@@ -139,11 +150,11 @@ class RegistryWorkload(Workload):
 
     def _new_instance(self, index: int) -> Instance:
         log = self.options.folder / f"registry-{index}.log"
-        return Instance(self.cluster.layout.bootstrap_servers, log, self.cluster.client_environment)
+        return Instance(self._settings, log, self.cluster.client_environment)
 
     def _write(self, subject: str) -> Model:
         random, model = Random(f"{self.options.seed} {subject}"), Model({})
-        while not self._stopping.is_set():
+        while not self._stopping.wait(self.pause_s):
             step, after = choose(random, model)
             response = self._send(random.choice(self.urls), *request_for(subject, step))
             self.report.counts["unknown" if response is None else "acknowledged"] += 1
@@ -164,7 +175,9 @@ class RegistryWorkload(Workload):
             return None
         if response.is_success:
             return response.json()
-        assert response.json()["error_code"] == _TIMEOUT_ERROR_CODE, f"{method} {path}: {response.text}"
+        # During a fault, the brokers may be unable to check a login or a right.
+        is_unchecked = self.options.secure and response.status_code == httpx.codes.SERVICE_UNAVAILABLE
+        assert is_unchecked or response.json()["error_code"] == _TIMEOUT_ERROR_CODE, f"{method} {path}: {response.text}"
         self.report.counts["time-outs"] += 1
         return None
 

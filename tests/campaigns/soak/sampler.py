@@ -1,7 +1,7 @@
 """Samples what each process holds: memory, file descriptors, threads, tasks and objects. It needs Linux's /proc.
 
-SIGUSR1 makes a node or a client program log its numbers of tasks and objects. Each start of a process begins a new
-life, with series of its own.
+SIGUSR1 makes a node or a client program log its numbers of tasks, objects and entries. Each start of a process begins
+a new life, with series of its own.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from typing import Final
 
 from campaigns.soak.trend import Point
 
-INTERVAL_S: Final = 2.0
-_CENSUS: Final = re.compile(rb" census tasks=(\d+) blocks=(\d+) kinds=(\S*)")
+_CENSUS: Final = re.compile(rb" census tasks=(\d+) blocks=(\d+) kinds=(\S*)(?: tables=(\S*))?")
+_TABLE: Final = re.compile(r"(\w+\.\w+):(\d+)")
 _MEMORY: Final = re.compile(rb"^(Rss|Anonymous): +(\d+) kB", re.MULTILINE)
 
 MEMORY: Final = "resident memory"
@@ -48,6 +48,7 @@ class Watched:
     log: Path  # where it writes its census
     lives: list[Life] = field(default_factory=list)
     kinds: str = ""  # the kinds of tasks in the last census
+    tables: dict[str, list[Point]] = field(default_factory=dict)  # the sizes of the largest ones, in the last life
     _read_bytes: int = 0
 
     def sample(self, now_s: float) -> None:
@@ -64,6 +65,7 @@ class Watched:
             return
         if not self.lives or self.lives[-1].pid != pid:
             self.lives.append(Life(pid))
+            self.tables.clear()
         self._add(now_s, values)
 
     def _add(self, now_s: float, values: Mapping[str, float]) -> None:
@@ -76,10 +78,12 @@ class Watched:
             text = log.read()
         complete_lines = text[: text.rfind(b"\n") + 1]
         self._read_bytes += len(complete_lines)
-        for tasks, blocks, kinds in _CENSUS.findall(complete_lines)[-1:]:
+        for tasks, blocks, kinds, tables in _CENSUS.findall(complete_lines)[-1:]:
             self.kinds = kinds.decode()
             if self.lives:
                 self._add(now_s, {TASKS: int(tasks), BLOCKS: int(blocks)})
+                for name, size in _TABLE.findall(tables.decode()):
+                    self.tables.setdefault(name, []).append((now_s, int(size)))
 
 
 def _handles_sigusr1(pid: int) -> bool:
@@ -105,7 +109,8 @@ def _read_proc(pid: int) -> dict[str, float]:
 class Sampler:
     """Samples all watched processes from a thread of its own."""
 
-    def __init__(self) -> None:
+    def __init__(self, interval_s: float) -> None:
+        self._interval_s = interval_s
         self.watched: dict[str, Watched] = {}
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="sampler")
@@ -124,6 +129,6 @@ class Sampler:
 
     def _run(self) -> None:
         started = time.monotonic()
-        while not self._stopping.wait(INTERVAL_S - (time.monotonic() - started) % INTERVAL_S):
+        while not self._stopping.wait(self._interval_s - (time.monotonic() - started) % self._interval_s):
             for each in self.watched.values():
                 each.sample(time.monotonic() - started)

@@ -36,9 +36,12 @@ _WORKERS: Final = "-n 4 --dist loadfile --no-loadscope-reorder --max-worker-rest
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments are passed to pytest.")
+    parser = argparse.ArgumentParser(
+        description=__doc__, epilog="Other arguments are passed to pytest, or to the module.", allow_abbrev=False
+    )
     parser.add_argument("--short", action="store_true", help="run only the tests of the compiled modules")
     parser.add_argument("--no-build", action="store_true", help="use the package that is already in build/compiled")
+    parser.add_argument("--module", help="run this module of tests/ instead of pytest, for example campaigns.fuzz")
     given, others = parser.parse_known_args()
     os.chdir(BUILD.parent)
     if not given.no_build:
@@ -49,6 +52,12 @@ def main() -> None:
     python = make_environment()
     left_out = ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE")
     variables = {name: value for name, value in os.environ.items() if name not in left_out}
+    if given.module:
+        os.execve(
+            python,
+            [str(python), "-Pm", given.module, *others],
+            variables | {"PYTHONPATH": str(Path("tests").resolve())},
+        )
     os.execve(python, [str(python), "-m", "pytest", *tests], variables | {"EXPECTED_BUILD": "compiled"})
 
 

@@ -25,8 +25,6 @@ from campaigns.cluster.cluster import Cluster
 from campaigns.history.copying import Transaction, TransactionsLeft
 from campaigns.history.history import Entry, Operation, Position
 
-RECORDS_PER_SECOND: Final = 20
-"""The rate is low because the copiers write six times as many records, in small transactions."""
 DRAIN_SECONDS_MAX: Final = 60.0
 """How long a copier may make no progress once all faults have ended."""
 FEED_SECONDS_MAX: Final = 30.0
@@ -40,7 +38,8 @@ _ENDED: Final = frozenset({"Empty", "CompleteCommit", "CompleteAbort", "Dead"})
 class Feeder:
     """Writes the input. Records that are lost during a long outage do not matter, because they never become input."""
 
-    def __init__(self, connection: Mapping[str, Any]) -> None:
+    def __init__(self, connection: Mapping[str, Any], records_per_second: float) -> None:
+        self._pause_s = INPUT_PARTITIONS / records_per_second
         self._producer = Producer(
             **connection,
             client_id="chaos-feeder",
@@ -59,7 +58,7 @@ class Feeder:
 
     def _run(self) -> None:
         number = 0
-        while not self._stopping.wait(INPUT_PARTITIONS / RECORDS_PER_SECOND):
+        while not self._stopping.wait(self._pause_s):
             for partition in range(INPUT_PARTITIONS):
                 number += 1
                 try:
@@ -71,18 +70,21 @@ class Feeder:
 class CopyWork:
     """Call `finish` when all faults have ended and the cluster is healthy."""
 
-    def __init__(self, cluster: Cluster, settings: CommonSettings, numbers: Mapping[PartitionKey, int]) -> None:
+    def __init__(
+        self, cluster: Cluster, settings: CommonSettings, numbers: Mapping[PartitionKey, int], records_per_second: float
+    ) -> None:
         """`numbers` has the history's number for each partition."""
         self._cluster = cluster
         self._sdk = cluster.connection(KLAMM)
         self._numbers = numbers
+        self._records_per_second = records_per_second
         self._feeder: Feeder | None = None
         self._readers: list[Reader] = []
         self.copiers = Copiers(cluster.network, settings)
 
     def start(self) -> str | None:
         """Starts everything. If Java cannot be used, returns the reason."""
-        self._feeder = Feeder(self._sdk)
+        self._feeder = Feeder(self._sdk, self._records_per_second)
         self._readers.append(self._reader(ConfluentPolling.name, ConfluentPolling(self._cluster.connection(CONFLUENT))))
         return self.copiers.start()
 
