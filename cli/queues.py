@@ -166,11 +166,11 @@ def delete_queues(
 ) -> None:
     """Delete queues without members.
 
-    They forget which jobs are done. Their settings and all topics stay.
+    They forget which jobs are done, and lose their settings. All topics stay.
     """
     what = f"queue{'s' if len(names) > 1 else ''} {', '.join(names)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(names, lambda: _all_groups(admin)):
-        confirm(f"Delete {what}", bootstrap_servers, yes=yes)
+        confirm(f"Delete {what} with all settings", bootstrap_servers, yes=yes)
         admin.delete_share_groups(names)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 
