@@ -107,7 +107,7 @@ class Cluster:
             settings.controller_config,
             uuid.uuid4().hex,
             racks=settings.racks,
-            network=TCP if settings.own_hosts else local_network(folder),
+            network=TCP if settings.own_hosts or secure else local_network(folder),
             is_secure=secure,
         )
         self.disks = {

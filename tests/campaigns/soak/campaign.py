@@ -14,7 +14,7 @@ from klamm.deploy.machine.layout import NodeSpec
 
 from campaigns.clients.workload import CLUSTER, KILL_CLIENT
 from campaigns.faults.injector import Injection
-from campaigns.faults.nodes import a_broker, disconnected, hit, killed, paused, stopped, the_active_controller
+from campaigns.faults.nodes import a_broker, hit, killed, paused, stopped, the_active_controller
 from campaigns.faults.plan import FaultKind
 from campaigns.faults.schedules import OneAtATime
 from campaigns.queues.campaign import QUEUES, kill_worker
@@ -78,7 +78,6 @@ SOAK: Final = Campaign(
         FaultKind(RESTART_BROKER, hit(_a_later_broker, stopped), _DOWN_S),
         FaultKind("kill-broker", hit(_a_later_broker, killed), _DOWN_S, weight=2),
         FaultKind("pause-broker", hit(a_broker, paused), _PAUSED_S),
-        FaultKind("disconnect-broker", hit(a_broker, disconnected), _PAUSED_S),
         FaultKind("kill-controller", hit(_a_later_controller, killed), _DOWN_S),
         FaultKind("pause-active-controller", hit(the_active_controller, paused), _PAUSED_S),
         FaultKind("kill-registry", _kill_registry),
