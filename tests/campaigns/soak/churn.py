@@ -39,7 +39,9 @@ EXPIRING_BROKER: Final = {
 }
 """Settings with which brokers forget within minutes what they would keep for days."""
 _NAME: Final = re.compile(rf"{PREFIX}(\d+)-")
-_IDLE_TOPICS: Final = 3  # of each round
+_IDLE_TOPICS: Final = 7
+_IDLE_COMMANDS: Final = 5
+"""With these numbers, 1,300 rounds fill the controllers' lists of deleted topics and of responses."""
 _ABANDON_EACH: Final = 4
 """In one of this many rounds, members disappear without leaving their groups."""
 _PASSWORD: Final = "a-long-secret"
@@ -111,6 +113,8 @@ class Churn:
         idle = [NewTopic(f"{name}-idle-{each}", 1, 1) for each in range(_IDLE_TOPICS)]
         created = await self._admin.create_topics([NewTopic(name, 1, self._replicas), *idle])
         topic_id = created[0].topic_id
+        for _ in range(_IDLE_COMMANDS):
+            await self._admin.create_topics([NewTopic(f"{name}-never", 1, 1)], validate_only=True)
         settings = {"share.auto.offset.reset": "earliest"}
         await self._admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, f"{name}-share", settings)])
         connection = {**self._connection, "client_id": name}

@@ -27,7 +27,7 @@ from campaigns.workload import Options, Report, Workload
 
 READER_GROUPS: Final = (f"{PREFIX}reader-classic", f"{PREFIX}reader-consumer")
 """Each has one member from start to end, which reads the retained topic and commits automatically."""
-ROUND_EVERY_S: Final = 2.0
+ROUND_EVERY_S: Final = 4.0
 _SAMPLES: Final = 900
 _SAMPLE_EVERY_S: Final = (5.0, 10.0)
 _SWEEP_S_MAX: Final = 120.0
@@ -35,11 +35,13 @@ _POLL_S: Final = 1.0
 
 
 class _SlowQueue(QueueWorkload):
-    burst_every_s = 1.0
+    def start(self) -> None:
+        super().start()  # at the usual pace, because it waits until each worker has had a job
+        self.burst_every_s = 2.0
 
 
 class _SlowRegistry(RegistryWorkload):
-    pause_s = 4.0
+    pause_s = 6.0
     awaited_writes = 4
 
 
@@ -48,7 +50,7 @@ class SoakWorkload(ClientWorkload):
 
     # The history's checker needs all records, so no segment is deleted. More and more segments would look like a leak.
     segment_bytes = 1 << 30
-    copied_per_second = 2
+    copied_per_second = 1
     # glibc gives each thread a heap that keeps freed memory. These heaps fill for minutes, which would hide a leak.
     environment: Mapping[str, str] = {"MALLOC_ARENA_MAX": "1"}
 
