@@ -157,7 +157,9 @@ class Churn:
         """Opens a fetch session, which is never closed. Returns the address of the leader."""
         metadata = await _ask(client, "metadata", topics=[{"name": name}], allow_auto_topic_creation=False)
         leader_id = metadata.topics[0].partitions[0].leader_id
-        [address] = [(each.host, each.port) for each in metadata.brokers if each.node_id == leader_id]
+        address = next(((each.host, each.port) for each in metadata.brokers if each.node_id == leader_id), None)
+        if address is None:
+            raise _RefusedError("metadata", ErrorCode.LEADER_NOT_AVAILABLE)
         partitions = [{"partition": 0, "fetch_offset": 0, "partition_max_bytes": 1_000}]
         async with self._connect(address, name) as leader:
             await _ask(leader, "fetch", session_epoch=0, topics=[{"topic_id": topic_id, "partitions": partitions}])
