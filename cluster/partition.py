@@ -81,6 +81,8 @@ class PartitionImage:
     """They hold committed records that the leader lacks, and no election can fix that without a loss. They do not
     follow until an unclean election has chosen a side."""
     evidence: ElectionEvidence = NO_EVIDENCE
+    lossy_leader_epoch: LeaderEpoch = FIRST_LEADER_EPOCH
+    """Committed records of the epochs before this one may be lost, by a power failure or an unclean election."""
 
     @property
     def topic_id_partition(self) -> TopicIdPartition:
@@ -111,6 +113,12 @@ class PartitionImage:
     def last_holders(self) -> tuple[BrokerId, ...]:
         """The replicas that the next leader's log depends on: the ISR and the ELR, or else the last known ELR."""
         return (*self.isr, *self.eligible_leader_replicas) or self.evidence.last_known_elr
+
+    @property
+    def replicas_in_doubt(self) -> tuple[BrokerId, ...]:
+        """Replicas that were passed over without a complete one, and have not yet shown whether they have more."""
+        uncompared = self.uncompared_replicas if self.evidence.is_unconfirmed else ()
+        return tuple(each for each in uncompared if each not in (*self.conflicting_replicas, *self.empty_replicas))
 
     def is_holder(self, replica: BrokerId) -> bool:
         """True if this replica had every committed record when it left the ISR, and has the same disk."""
@@ -165,6 +173,7 @@ class PartitionImage:
             uncompared_replicas=() if elections is None else broker_ids(elections.uncompared_replicas),
             conflicting_replicas=() if elections is None else broker_ids(elections.conflicting_replicas),
             evidence=NO_EVIDENCE if elections is None else _evidence_of(elections),
+            lossy_leader_epoch=FIRST_LEADER_EPOCH if elections is None else LeaderEpoch(elections.lossy_leader_epoch),
         )
 
     def to_record(self) -> metadata_pb2.MetadataRecord:
@@ -194,12 +203,14 @@ class PartitionImage:
         if self.first_leader_epoch:
             partition.first_leader_epoch = self.first_leader_epoch
         must_keep = bool(self.uncompared_replicas or self.conflicting_replicas)
-        if must_keep or self.unclean_leader_epoch != NO_LEADER_EPOCH or self.evidence != NO_EVIDENCE:
+        has_lost = self.lossy_leader_epoch != FIRST_LEADER_EPOCH or self.unclean_leader_epoch != NO_LEADER_EPOCH
+        if must_keep or has_lost or self.evidence != NO_EVIDENCE:
             self._fill_elections(partition.elections)
         return record
 
     def _fill_elections(self, elections: metadata_pb2.ElectionState) -> None:
         elections.unclean_leader_epoch = self.unclean_leader_epoch
+        elections.lossy_leader_epoch = self.lossy_leader_epoch
         elections.uncompared_replicas.extend(self.uncompared_replicas)
         elections.conflicting_replicas.extend(self.conflicting_replicas)
         elections.last_known_elr.extend(self.evidence.last_known_elr)

@@ -59,6 +59,7 @@ class BrokerHeartbeat(_message.Message):
     LEADERLESS_LOGS_FIELD_NUMBER: _builtins.int
     REACHABLE_BROKERS_FIELD_NUMBER: _builtins.int
     UNREACHABLE_BROKERS_FIELD_NUMBER: _builtins.int
+    UNCLEAN_START_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
     CLOCK_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
@@ -67,6 +68,8 @@ class BrokerHeartbeat(_message.Message):
     """it has replayed every record below this"""
     want_shutdown: _builtins.bool
     want_fence: _builtins.bool
+    unclean_start: _builtins.bool
+    """its logs were not known to be complete when it started, as after a power failure"""
     @_builtins.property
     def problems(self) -> _problems_pb2.ProblemReport:
         """in the first heartbeat of a stream, and then only if they have changed"""
@@ -99,12 +102,13 @@ class BrokerHeartbeat(_message.Message):
         leaderless_logs: _abc.Iterable[Global___LeaderlessLog] | None = ...,
         reachable_brokers: _abc.Iterable[_builtins.int] | None = ...,
         unreachable_brokers: _abc.Iterable[_builtins.int] | None = ...,
+        unclean_start: _builtins.bool = ...,
         disk: Global___BrokerDisk | None = ...,
         clock: _clock_pb2.ClockStamp | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "disk", b"disk", "problems", b"problems"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clock", b"clock", "disk", b"disk", "leaderless_logs", b"leaderless_logs", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "reachable_brokers", b"reachable_brokers", "unreachable_brokers", b"unreachable_brokers", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clock", b"clock", "disk", b"disk", "leaderless_logs", b"leaderless_logs", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "reachable_brokers", b"reachable_brokers", "unclean_start", b"unclean_start", "unreachable_brokers", b"unreachable_brokers", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -350,6 +350,7 @@ class ElectionState(_message.Message):
     UNCOMPARED_REPLICAS_FIELD_NUMBER: _builtins.int
     CONFLICTING_REPLICAS_FIELD_NUMBER: _builtins.int
     COMPLETE_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    LOSSY_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     eligible_since_offset: _builtins.int
     uncommitted_leader_epoch: _builtins.int
     """-1: none"""
@@ -358,6 +359,8 @@ class ElectionState(_message.Message):
     unclean_leader_epoch: _builtins.int
     """-1: none"""
     complete_leader_epoch: _builtins.int
+    lossy_leader_epoch: _builtins.int
+    """0: none"""
     @_builtins.property
     def last_known_elr(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -376,10 +379,11 @@ class ElectionState(_message.Message):
         uncompared_replicas: _abc.Iterable[_builtins.int] | None = ...,
         conflicting_replicas: _abc.Iterable[_builtins.int] | None = ...,
         complete_leader_epoch: _builtins.int | None = ...,
+        lossy_leader_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch", "conflicting_replicas", b"conflicting_replicas", "deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "unclean_leader_epoch", b"unclean_leader_epoch", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "uncompared_replicas", b"uncompared_replicas", "unconfirmed", b"unconfirmed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch", "conflicting_replicas", b"conflicting_replicas", "deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "lossy_leader_epoch", b"lossy_leader_epoch", "unclean_leader_epoch", b"unclean_leader_epoch", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "uncompared_replicas", b"uncompared_replicas", "unconfirmed", b"unconfirmed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__complete_leader_epoch: _TypeAlias = _typing.Literal["complete_leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__complete_leader_epoch: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch"]  # noqa: Y015

@@ -64,6 +64,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a recovered topic deletes nothing until its settings are given again"""
     ACCESS_CLOSED: _ProblemKind.ValueType  # 43
     """a recovered cluster denies everything until its ACLs are checked"""
+    RECORDS_IN_DOUBT: _ProblemKind.ValueType  # 44
+    """a leader was elected without a replica that may have more committed records"""
     RECORDS_KEPT: _ProblemKind.ValueType  # 50
     """a follower keeps records that a leader has deleted too early by the follower's clock"""
     COMPACTION_WAITS: _ProblemKind.ValueType  # 55
@@ -131,6 +133,8 @@ SETTINGS_LOST: ProblemKind.ValueType  # 33
 """a recovered topic deletes nothing until its settings are given again"""
 ACCESS_CLOSED: ProblemKind.ValueType  # 43
 """a recovered cluster denies everything until its ACLs are checked"""
+RECORDS_IN_DOUBT: ProblemKind.ValueType  # 44
+"""a leader was elected without a replica that may have more committed records"""
 RECORDS_KEPT: ProblemKind.ValueType  # 50
 """a follower keeps records that a leader has deleted too early by the follower's clock"""
 COMPACTION_WAITS: ProblemKind.ValueType  # 55

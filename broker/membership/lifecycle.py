@@ -117,6 +117,7 @@ class BrokerLifecycle:
         self._on_registered: Callable[[BrokerEpoch], Awaitable[None]] | None = None
         self._broker_epoch: BrokerEpoch | None = None
         self._image = MetadataImage.empty()
+        self._is_unclean_start = False
         self._ready_to_unfence = False
         self._want_shutdown = False
         self._state = BrokerState.NOT_RUNNING
@@ -180,6 +181,7 @@ class BrokerLifecycle:
         """
         self._registration = registration
         self._on_registered = on_registered
+        self._is_unclean_start = previous_broker_epoch is None and killed_broker_epoch is None
         self._enter(BrokerState.STARTING)
         cluster_id = await self._register(
             previous_broker_epoch, killed_broker_epoch, timeout_ms=self._registration_timeout_ms
@@ -341,6 +343,7 @@ class BrokerLifecycle:
                 metadata_end_offset=self._image.end_offset,
                 want_shutdown=self._want_shutdown,
                 want_fence=not self._ready_to_unfence,
+                unclean_start=self._is_unclean_start,
                 disk=self._disk(),
                 problems=None if problems is reported else problems,
                 clock=self._clock.stamp(),

@@ -114,6 +114,12 @@ _STORIES: Final = {
         "No replica was known to be complete, so the active controller compared their logs.",
         "waiting",
     ),
+    "records_in_doubt": _Story(
+        "bad",
+        "the newest records may be lost",
+        "The controllers have waited for a missing replica in vain, and have elected the best log among the others.",
+        "waiting",
+    ),
     "leader_unreachable": _Story(
         "bad",
         "other brokers cannot reach {who}",

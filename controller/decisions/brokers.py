@@ -231,8 +231,9 @@ def _records_of_new_incarnation(
         if not holds and not led_last and emptied.isdisjoint(partition.replicas):
             return None
         # A partition's only replica stays eligible whatever happened to it, because there is no log to compare it with.
-        trusted = clean or intact or (same_disk and len(partition.replicas) == 1)
-        if trusted and broker_id not in partition.isr:
+        is_lossy = not (clean or intact) and same_disk and len(partition.replicas) == 1
+        trusted = clean or intact or is_lossy
+        if (clean or intact) and broker_id not in partition.isr:
             return None
         return PartitionChange(
             partition,
@@ -243,6 +244,7 @@ def _records_of_new_incarnation(
             lost=frozenset() if trusted else without,
             wiped=frozenset() if same_disk else without,
             emptied=emptied,
+            is_lossy=is_lossy,
         )
 
     return _change_partitions(image, change)

@@ -55,6 +55,7 @@ class LiveBrokers:
     workers: Mapping[BrokerId, BrokerId] = field(default_factory=dict)  # with the broker that has started each
     broker_epochs: Mapping[BrokerId, BrokerEpoch] = field(default_factory=dict)  # of all registered brokers
     metadata_end_offset: int = 0
+    shut_down: frozenset[BrokerId] = frozenset()  # were told to stop, whether they are still leaving or not
 
     @classmethod
     def of(cls, image: MetadataImage) -> LiveBrokers:
@@ -69,6 +70,7 @@ class LiveBrokers:
             workers=image.workers,
             broker_epochs={each.broker_id: each.broker_epoch for each in brokers},
             metadata_end_offset=image.end_offset,
+            shut_down=frozenset(broker.broker_id for broker in brokers if broker.in_controlled_shutdown),
         )
 
     def has_restarted(self, replica: BrokerId, partition: PartitionImage) -> bool:
@@ -140,6 +142,7 @@ class PartitionChange:
     lost: AbstractSet[BrokerId] = frozenset()  # replicas with untrusted data, which leave ISR and ELR
     wiped: AbstractSet[BrokerId] = frozenset()  # those of them whose disk was replaced
     emptied: AbstractSet[BrokerId] = frozenset()  # replicas that now begin with an empty log
+    is_lossy: bool = False  # the only replica may have lost records
     new_leader_epoch: bool = False  # also if the leader stays
     uncompared_replicas: tuple[BrokerId, ...] | None = None
     conflicting_replicas: tuple[BrokerId, ...] | None = None
@@ -177,7 +180,9 @@ class PartitionChange:
         if not target.is_unclean:
             self._set_evidence(target)
         is_same = last_known_leader == old.last_known_leader and empty_replicas == old.empty_replicas
-        if is_same and target.equals(old) and not target.is_unclean:
+        is_unconfirmed = self.comparison is not None and not self.comparison.has_complete_replica
+        is_lossy = self.is_lossy or target.is_unclean or is_unconfirmed
+        if is_same and target.equals(old) and not is_lossy:
             return None
         # The new epoch stops a removed replica from fetching, and the leader from counting it.
         removed = not set(old.replicas) <= set(target.replicas)
@@ -203,6 +208,7 @@ class PartitionChange:
             uncompared_replicas=target.uncompared_replicas,
             conflicting_replicas=target.conflicting_replicas,
             evidence=target.evidence,
+            lossy_leader_epoch=leader_epoch if is_lossy else old.lossy_leader_epoch,
         )
 
     def _set_evidence(self, target: _Target) -> None:

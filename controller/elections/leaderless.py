@@ -5,9 +5,13 @@ nor a record that it has appended as leader. While some replica has not answered
 elected
 
     if one of them is presumed complete     after `grace_ms`, because a restarted broker cannot see every loss
+    else, if all may have lost power     after `timeout_ms`
     else, if a missing one is in the ELR never, unless somebody asks for an unclean election
     else, if no holder has answered      likewise; see best_log.py for holders
     else                                 after `timeout_ms`
+
+A broker leaves the ELR when it comes back from a power failure, so one that never comes back stays there. That is why
+its place in the ELR counts for nothing if those that were in sync with it have lost power.
 
 The time counts from the last replica that answered. All replicas with the elected log go straight into the ISR. A
 partition whose leader was deposed has been going on without the brokers that are down, and does not wait for them.
@@ -73,6 +77,7 @@ class Leaderless:
     away: Logs  # of replicas that have answered, and are not active
     failed: AbstractSet[BrokerId] = frozenset()  # their logs cannot be written to
     shunned: AbstractSet[int] = frozenset()  # lead only if no replica with the same log can
+    lost_power: AbstractSet[BrokerId] = frozenset()  # and were in sync when the ELR's brokers were last heard from
     successors: Sequence[BrokerId] = ()  # those that the last leader must give way to
     is_alive: Callable[[BrokerId], bool] = lambda _: False
     may_be_unclean: bool = False
@@ -114,7 +119,8 @@ class Leaderless:
             complete.remove(last)
         if not complete and not partition.evidence.is_deposed:
             wait = self._wait_for_holders()
-            if wait.reason is Reason.BETTER_LOG_AWAY or (self.may_be_unclean and self._awaited()):
+            is_away = wait.reason is Reason.BETTER_LOG_AWAY and not self._may_all_have_lost_power()
+            if is_away or (self.may_be_unclean and self._awaited()):
                 return self._unclean_or(wait)
         isr = self._in_sync([replica for replica, log in logs.items() if log.tip == best.tip])
         if len(isr) == len(partition.replicas):
@@ -154,6 +160,13 @@ class Leaderless:
         if partition.evidence.is_deposed or any(self.may_be_unclean or partition.is_holder(each) for each in running):
             return 0
         return self.grace_ms
+
+    def _may_all_have_lost_power(self) -> bool:
+        """True if a replica that was in sync is back from a power failure, and the ELR is silent."""
+        partition, live = self.partition, self.live
+        if not live.active.union(live.shut_down, self.away).isdisjoint(partition.eligible_leader_replicas):
+            return False
+        return any(partition.is_holder(each) or each in self.lost_power for each in self._candidates())
 
     def _wait_for_holders(self) -> Wait:
         partition = self.partition

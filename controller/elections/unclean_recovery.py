@@ -11,7 +11,7 @@ A leader that its followers cannot reach is deposed, and the comparison then pas
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -26,7 +26,7 @@ from ..decisions.limits import ENTRIES_PER_COMMAND_MAX
 from .described_log import DescribedLog
 from .leaderless import GRACE_MS, TIMEOUT_MS, Choice, Leaderless, Reason, Wait
 from .reachability import Reachability
-from .wording import what_was_chosen, why_it_is_unreachable, why_it_waits
+from .wording import what_may_be_lost, what_was_chosen, why_it_is_unreachable, why_it_waits
 
 logger = logging.getLogger(__name__)
 
@@ -48,6 +48,7 @@ class _Answer(NamedTuple):
     log: DescribedLog
     has_failed: bool
     is_damaged: bool
+    is_unclean_start: bool
 
 
 @dataclass(slots=True)
@@ -85,6 +86,9 @@ class UncleanRecovery:
         self._depose_ms = _NEVER  # when to look for unreachable leaders
         self._deposed_ms: dict[_Key, int] = {}
         self._crowded: set[int] = set()
+        # The metadata at each broker's last heartbeat, or when this controller became active.
+        self._last_heard: dict[BrokerId, MetadataImage] = {}
+        self._in_doubt: set[tuple[str, int]] = set()  # the partitions with the notice RECORDS_IN_DOUBT
 
     @property
     def unreachable_brokers(self) -> frozenset[int]:
@@ -93,7 +97,7 @@ class UncleanRecovery:
 
     def resigned(self) -> None:
         """Another controller is, or will be, active."""
-        kinds = (ProblemKind.ELECTION_WAITS, ProblemKind.LEADER_UNREACHABLE)
+        kinds = (ProblemKind.ELECTION_WAITS, ProblemKind.LEADER_UNREACHABLE, ProblemKind.RECORDS_IN_DOUBT)
         self._problems.clear_where(lambda problem: problem.kind in kinds)
         self._begin()
 
@@ -101,15 +105,17 @@ class UncleanRecovery:
         """Takes the metadata: when the controller becomes active, and after each command."""
         old, self._image = self._image, image
         if image.topics is not old.topics:
-            for topic in old.topics.values() if self._vacancies else ():
+            for topic in old.topics.values() if self._vacancies or self._in_doubt else ():
                 if topic.topic_id not in image.topic_names:
                     for partition in topic.partitions:
                         self._close((topic.topic_id.bytes, partition.partition), None)
+                        self._show_doubt(topic.name, partition.partition, ())
             for name, topic in image.topics.items():
                 if old.topics.get(name) is not topic:
                     self._take_topic(topic)
         if image.brokers is not old.brokers:
             self._live = LiveBrokers.of(image)
+            self._last_heard = {each: self._last_heard.get(each, image) for each in image.brokers}
             for broker_id in old.brokers:
                 if broker_id not in self._live.active:
                     self._reachability.reported(broker_id, (), ())
@@ -122,6 +128,7 @@ class UncleanRecovery:
         """Takes what a heartbeat of the broker's current registration says."""
         broker_id, broker_epoch = BrokerId(heartbeat.broker_id), heartbeat.broker_epoch
         is_active = broker_id in self._live.active
+        self._last_heard[broker_id] = self._image
         for entry in heartbeat.leaderless_logs:
             vacancy = self._vacancies.get((entry.topic_id, entry.partition))
             if vacancy is None or vacancy.partition.leader_epoch != entry.leader_epoch:
@@ -132,7 +139,9 @@ class UncleanRecovery:
             else:
                 vacancy.absent.pop(broker_id, None)
                 log = DescribedLog.from_message(entry.log)
-                vacancy.answers[broker_id] = _Answer(broker_epoch, log, entry.failed, entry.damaged)
+                vacancy.answers[broker_id] = _Answer(
+                    broker_epoch, log, entry.failed, entry.damaged, heartbeat.unclean_start
+                )
                 # A starting broker answers before it is active. Until then it is awaited, and the grace goes on.
                 if is_active or vacancy.wait is None or vacancy.wait.reason is not Reason.GRACE:
                     vacancy.due_ms = self._due_ms = 0
@@ -188,6 +197,8 @@ class UncleanRecovery:
     def _take_topic(self, topic: TopicImage) -> None:
         topic_id, vacancies = topic.topic_id.bytes, self._vacancies
         for partition in topic.partitions:
+            if partition.evidence.is_unconfirmed or self._in_doubt:
+                self._show_doubt(topic.name, partition.partition, partition.replicas_in_doubt)
             if partition.leader is not None and not vacancies:
                 continue
             key = (topic_id, partition.partition)
@@ -199,6 +210,14 @@ class UncleanRecovery:
                 vacancy = vacancies[key] = vacancy or _Vacancy(topic.name, partition)
                 vacancy.partition = partition
                 vacancy.due_ms = self._due_ms = 0
+
+    def _show_doubt(self, topic: str, number: int, replicas: Sequence[BrokerId]) -> None:
+        if replicas:
+            self._in_doubt.add((topic, number))
+            self._problems.report(topic, number, ProblemKind.RECORDS_IN_DOUBT, what_may_be_lost(replicas))
+        else:
+            self._in_doubt.discard((topic, number))
+            self._problems.clear(topic, number, ProblemKind.RECORDS_IN_DOUBT)
 
     def _close(self, key: _Key, leader: BrokerId | None) -> None:
         vacancy = self._vacancies.pop(key, None)
@@ -256,6 +275,20 @@ class UncleanRecovery:
         """The replicas that count as if their brokers were down (rule 46)."""
         return {each for each, epoch in vacancy.absent.items() if self._live.broker_epochs.get(each) == epoch}
 
+    def _lost_power(self, vacancy: _Vacancy) -> set[BrokerId]:
+        """The replicas that were in sync when the brokers of the ELR were last heard from, and have lost power since.
+
+        The metadata cannot tell this: while the ISR is large enough, it forgets those that leave it.
+        """
+        partition = vacancy.partition
+        found = {each for each, answer in vacancy.answers.items() if answer.is_unclean_start}
+        for eligible in partition.eligible_leader_replicas:
+            then = self._last_heard.get(eligible, self._image)
+            state = then.partition(partition.topic_id, partition.partition)
+            isr = () if state is None else state.isr
+            found = {each for each in found if each in isr and vacancy.answers[each].broker_epoch >= then.end_offset}
+        return found if partition.eligible_leader_replicas else set()
+
     def _leaderless(self, vacancy: _Vacancy, rules: TopicRules) -> Leaderless:
         partition, live, config = vacancy.partition, self._live, rules.of(vacancy.topic)
         if vacancy.absent:
@@ -285,6 +318,7 @@ class UncleanRecovery:
             away,
             failed,
             shunned=shunned,
+            lost_power=self._lost_power(vacancy),
             successors=successors,
             may_be_unclean=config.unclean_leader_election_enable,
             grace_ms=self._grace_ms,

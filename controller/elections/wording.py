@@ -48,7 +48,19 @@ def what_was_chosen(choice: Choice, logs: Logs) -> str | None:
         sentences.append(f"There was no answer from {brokers_in_words(choice.uncompared)}.")
     if choice.is_unclean:
         sentences.append("The election was unclean, so committed records may be lost.")
+    elif choice.uncompared and not choice.has_complete_replica:
+        sentences.append(f"Acknowledged records from offset {logs[leader].log_end_offset} on may be lost.")
     return " ".join(sentences)
+
+
+def what_may_be_lost(absent: Sequence[int]) -> str:
+    """Says that a leader was elected without these replicas, and what to do."""
+    whom = brokers_in_words(absent)
+    return (
+        "No replica was known to be complete, as after a power failure, so the leader may lack acknowledged records "
+        f"that are only on {whom}. Start {whom}: such records are kept, and either come back or are reported as a "
+        "conflict. If a broker is lost for good, move its replicas to others."
+    )
 
 
 def why_it_is_unreachable(cut_off: Sequence[int]) -> str:

@@ -187,7 +187,9 @@ def _registrations(
 def _raised(partition: PartitionImage, leader_epoch: LeaderEpoch) -> PartitionImage:
     # The partition epoch grows with every change of the ISR, too, and no log knows it.
     partition_epoch = PartitionEpoch(max(partition.partition_epoch, leader_epoch) + 100 * EPOCH_MARGIN)
-    return replace(partition, leader_epoch=leader_epoch, partition_epoch=partition_epoch)
+    return replace(
+        partition, leader_epoch=leader_epoch, partition_epoch=partition_epoch, lossy_leader_epoch=leader_epoch
+    )
 
 
 def _settings(

@@ -38,6 +38,7 @@ class ComparedLogs:
         self.recovery = UncleanRecovery(self.problems)
         self.now_ms = 0
         self.starting: set[int] = set()  # brokers that are fenced and have a session
+        self.lost_power: set[int] = set()  # brokers whose processes have started uncleanly
         self.commands: list[str] = []  # the kinds of those that were proposed
         self._probes: dict[int, tuple[Sequence[int], Sequence[int]]] = {}
 
@@ -93,6 +94,7 @@ class ComparedLogs:
         return BrokerHeartbeat(
             broker_id=broker_id,
             broker_epoch=self.cluster.epoch(broker_id),
+            unclean_start=broker_id in self.lost_power,
             reachable_brokers=reachable,
             unreachable_brokers=unreachable,
         )

@@ -130,7 +130,7 @@ MUTANTS: Final = (
             rewrite(
                 brokers,
                 "_records_of_new_incarnation",
-                ("clean or intact or (same_disk and len(partition.replicas) == 1)", "True"),
+                ("clean or intact or is_lossy", "True"),
             ),
         ),
         prefer=("power", "kills"),

@@ -35,6 +35,11 @@ class Scene(ComparedLogs):
         """The messages of all problems."""
         return " ".join(problem.message for problem in self.problems.current())
 
+    @property
+    def kinds(self) -> list[int]:
+        """The kinds of all problems."""
+        return [problem.kind for problem in self.problems.current()]
+
     def stop(self, *broker_ids: int) -> Scene:
         """One after the other, so the last two are eligible."""
         for broker_id in broker_ids:
@@ -47,6 +52,7 @@ class Scene(ComparedLogs):
         for broker_id, log in logs.items():
             killed = cluster.epoch(broker_id) if is_clean else None
             assert not cluster.register(broker_id, killed_epoch=killed, log_dir=wiped, log_dir_lost=wiped).error_code
+            (self.lost_power.discard if is_clean else self.lost_power.add)(broker_id)
             self.answer({broker_id: log})
             cluster.unfence(broker_id)
             self.wait(0)
@@ -151,15 +157,93 @@ def test_rule_37_without_a_complete_replica_a_missing_one_is_waited_for_and_name
     assert "broker 1 may have more records" in scene.status
     assert "`klamm partitions elect-leaders a:0 --election-type unclean`" in scene.status
     scene.wait(1)
-    assert (scene.state, scene.status) == ((2, [2]), "")
+    assert (scene.state, scene.kinds) == ((2, [2]), [ProblemKind.RECORDS_IN_DOUBT])
+
+
+def after_power_failure(order: Sequence[int], *, is_fenced_first: bool, minimum: str = "2") -> Scene:
+    """The last broker of `order` stays dead. The others have lost records below their stored high watermarks."""
+    scene, short = Scene(min_insync_replicas=minimum), log_of(5, hw=5)
+    short.missing_up_to = 7
+    scene.wait(0)
+    logs = dict.fromkeys(order[:2], short)
+    if is_fenced_first:
+        scene.stop(*order).start(logs, is_clean=False)
+    else:
+        scene.start(logs, is_clean=False)
+        scene.stop(order[2]).answer(logs)
+    return scene
+
+
+@pytest.mark.parametrize("order", list(permutations((1, 2, 3))))
+@pytest.mark.parametrize("is_fenced_first", [False, True])
+@pytest.mark.parametrize("minimum", ["1", "2", "3"])
+def test_rule_37_after_a_power_failure_a_dead_machine_is_waited_for_until_the_time_out(
+    order: Sequence[int], is_fenced_first: bool, minimum: str
+) -> None:
+    scene, survivors = after_power_failure(order, is_fenced_first=is_fenced_first, minimum=minimum), sorted(order[:2])
+    scene.wait(TIMEOUT_MS - 1)
+    assert (scene.state, scene.kinds) == ((None, []), [ProblemKind.ELECTION_WAITS])
+    scene.wait(1)
+    partition = scene.cluster.partition("a")
+    assert (scene.state, scene.kinds) == ((survivors[0], survivors), [ProblemKind.RECORDS_IN_DOUBT])
+    assert f"broker {order[2]}" in scene.status
+    assert scene.must_keep(order[2])
+    assert (partition.lossy_leader_epoch, partition.unclean_leader_epoch) == (partition.leader_epoch, -1)
+
+
+@pytest.mark.parametrize("leader_hw", [5, 7], ids=["nothing was written since", "other records were committed"])
+def test_rule_37_a_dead_machine_that_returns_with_more_records_keeps_them(leader_hw: int) -> None:
+    scene, late = after_power_failure((1, 2, 3), is_fenced_first=False), log_of(9, hw=3)
+    scene.wait(TIMEOUT_MS)
+    scene.start({3: late}, is_clean=False)
+    scene.refuse(3, late, 5, leader_hw=leader_hw)
+    scene.answer({1: log_of(5, hw=5), 2: log_of(5, hw=5), 3: late})
+    assert (scene.state, scene.must_keep(3)) == (((3, [3]), False) if leader_hw == 5 else ((1, [1, 2]), True))
+    assert ProblemKind.RECORDS_IN_DOUBT not in scene.kinds
+
+
+def test_records_are_in_doubt_also_for_the_next_controller_until_the_replica_is_in_sync_or_the_topic_is_gone() -> None:
+    for end in (lambda cluster: cluster.alter_isr("a", 0, [1, 2, 3]), lambda cluster: cluster.delete_topic("a")):
+        scene = after_power_failure((1, 2, 3), is_fenced_first=True)
+        scene.wait(TIMEOUT_MS)
+        scene.recovery.resigned()
+        assert scene.kinds == []
+        scene.start({3: log_of(5)}, is_clean=False)
+        assert scene.kinds == [ProblemKind.RECORDS_IN_DOUBT]
+        end(scene.cluster)
+        scene.wait(0)
+        assert scene.kinds == []
+
+
+@pytest.mark.parametrize("reason", ["it went on alone", "it was shut down", "the others were only killed"])
+def test_rule_37_the_last_replica_in_sync_is_waited_for_if_not_all_have_lost_power(reason: str) -> None:
+    scene = Scene(min_insync_replicas="2" if reason == "it was shut down" else "1")
+    scene.wait(0)
+    scene.stop(1, 2)
+    if reason == "it went on alone":
+        scene.answer({3: log_of(9)})
+    elif reason == "it was shut down":
+        scene.cluster.shut_down(3)
+    scene.stop(3).start({1: log_of(5), 2: log_of(5)}, is_clean=reason == "the others were only killed")
+    scene.wait(10 * TIMEOUT_MS)
+    assert scene.state == (None, [])
+    assert "Start broker 3" in scene.status
 
 
 @pytest.mark.parametrize("is_clean", [False, True])
-def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_complete(is_clean: bool) -> None:
-    """Broker 2 has lost power, or has an old copy that the high watermark of broker 1 gives away."""
+def test_rule_47_a_power_failure_is_noted_also_if_all_replicas_come_back(is_clean: bool) -> None:
+    scene = Scene()
+    scene.cluster.create_topic("single", assignments=[[1]])
+    scene.stop(1, 2, 3).start(dict.fromkeys((1, 2, 3), log_of(5)), is_clean=is_clean)
+    for _, partition in scene.cluster.image.partitions():
+        assert (partition.leader, partition.lossy_leader_epoch > 0) == (1, not is_clean)
+
+
+def test_rule_37_an_eligible_replica_is_waited_for_if_the_others_are_not_complete() -> None:
+    """Broker 2 has an old copy, which the high watermark of broker 1 gives away."""
     scene = Scene().stop(1, 2, 3)
     scene.start({1: log_of(7, hw=6)})
-    scene.start({2: log_of(5, hw=5)}, is_clean=is_clean)
+    scene.start({2: log_of(5, hw=5)})
     scene.wait(10 * TIMEOUT_MS)
     assert scene.state == (None, [])
     assert "Start broker 3" in scene.status
