@@ -17,6 +17,7 @@ from ..client import (
     NewTopic,
     OffsetOutOfRangeError,
     TopicAlreadyExistsError,
+    TopicAuthorizationFailedError,
     TopicInfo,
     TopicPartition,
     UnknownTopicOrPartitionError,
@@ -28,7 +29,8 @@ from .records import CLEANUP_HEADERS
 logger = logging.getLogger(__name__)
 
 TOPIC: Final = "_schemas"
-_TOPIC_CONFIGS: Final = {"cleanup.policy": "compact", "unclean.leader.election.enable": "false"}
+_FLUSHED: Final = {"flush.messages": "1"}  # otherwise a power failure frees ids that records already name
+_TOPIC_CONFIGS: Final = {"cleanup.policy": "compact", "unclean.leader.election.enable": "false", **_FLUSHED}
 _TOMBSTONE_RETENTION_MS_MIN: Final = 1000
 _ATTEMPT_MS: Final = 3000
 _CHECK_S: Final = 1.0
@@ -150,6 +152,16 @@ class ClusterLog:
                 f"The topic {name} has delete.retention.ms={retention_ms}, too short to read it in that time. "
                 f"Set at least {_TOMBSTONE_RETENTION_MS_MIN}."
             )
+        if settings["flush.messages"] != "1":
+            logger.warning("registry_topic_made_durable topic=%s", name)
+            try:
+                await self._admin.alter_configs([ConfigResource("TOPIC", name, _FLUSHED)])
+            except TopicAuthorizationFailedError:
+                raise UnusableTopicError(
+                    f"The topic {name} is not flushed after each record, so a power failure could give one id to two "
+                    f"schemas, and the registry may not change that. Run `klamm topics alter {name} --config "
+                    "flush.messages=1`."
+                ) from None
         return retention_ms
 
     @asynccontextmanager

@@ -118,11 +118,13 @@ def decode_batch(
         producer_id, producer_epoch = ProducerId(header.producer_id), ProducerEpoch(header.producer_epoch)
         make = partial(TransactionalRecord, producer_id=producer_id, producer_epoch=producer_epoch)
     records: list[LogRecord] = []
+    epoch = header.partition_leader_epoch
     try:
         for record in codec.read_batch(batch):
             if record.offset < from_offset or record.key is None:
                 continue
-            records.append(make(Offset(record.offset), record.key, record.value, written_ms=record.timestamp))
+            offset = Offset(record.offset)
+            records.append(make(offset, record.key, record.value, written_ms=record.timestamp, leader_epoch=epoch))
             if len(records) == _RECORDS_AT_ONCE:
                 yield records
                 records = []

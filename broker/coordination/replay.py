@@ -18,6 +18,7 @@ class LogRecord:
     key: bytes
     value: bytes | None
     written_ms: int = field(default=-1, kw_only=True)  # wall clock; -1: unknown
+    leader_epoch: int = field(default=0, kw_only=True, compare=False)  # of the coordinator that wrote it
 
 
 @dataclass(frozen=True, slots=True)

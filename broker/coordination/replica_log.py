@@ -11,7 +11,7 @@ import logging
 from collections.abc import AsyncGenerator, Sequence
 
 from ...cluster.clock import Clock
-from ...proto.errors import ErrorCode
+from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition
 from ...proto.records.transaction_marker import TransactionMarker
 from ..replication.deadline_timer import DeadlineTimer
@@ -163,6 +163,13 @@ class ReplicaStateLog:
         self._timer.add(waiting, timeout_ms)
         error = await future
         return error if error is not ErrorCode.NONE or self.leads() else ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+    async def flush(self) -> ErrorCode:
+        try:
+            await self._led_replica().log.flush()
+        except (NotCoordinatingError, KafkaStorageError):
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        return ErrorCode.NONE if self.leads() else ErrorCode.NOT_LEADER_OR_FOLLOWER
 
     async def still_leads(self) -> bool:
         led = self._led()

@@ -87,6 +87,9 @@ class StateLog(Protocol):
     async def committed(self, end_offset: Offset, timeout_ms: int) -> ErrorCode:
         """Waits for the high watermark to reach `end_offset`: NONE, REQUEST_TIMED_OUT, or why it cannot."""
 
+    async def flush(self) -> ErrorCode:
+        """NONE once the log is on this broker's disk."""
+
     async def still_leads(self) -> bool:
         """True if no other broker, nor another epoch of this one, had begun to lead when this was called."""
 

@@ -129,6 +129,7 @@ class PartitionLog:
         self.checkpoint_now: Callable[[PartitionLog], None] | None = None  # writes the checkpoints; blocks
         # Lowers the recovery point and the log start on disk to those of this log, if they are past them. Blocks.
         self.lower_checkpoints: Callable[[PartitionLog], None] | None = None
+        self.on_flushed: Callable[[], None] | None = None  # called when `owes_flush` may have ended
         self.on_flush_wanted: Callable[[PartitionLog], None] | None = None
 
         self._flush_at = self._next_flush_offset()
@@ -734,7 +735,12 @@ class PartitionLog:
         :raises DescriptorsExhaustedError: nothing has changed; try again.
         """
         await self.flusher.flush(self.log_end_offset)
+        self._move_flush_offset()
+
+    def _move_flush_offset(self) -> None:
         self._flush_at = self._next_flush_offset()
+        if self.on_flushed is not None:
+            self.on_flushed()
 
     async def flush_if_due(self) -> None:
         """Flushes the whole log after flush.messages records; otherwise only the segments that were rolled."""
@@ -746,7 +752,9 @@ class PartitionLog:
     def update_config(self, config: LogConfig) -> None:
         """Applies a new configuration, beginning with the next append and the next retention run."""
         self.config = config
-        self._flush_at = self._next_flush_offset()
+        self._move_flush_offset()
+        if self.owes_flush:
+            self._want_flush()
 
     def close(self) -> None:
         """Flushes everything, writes indexes and a producer snapshot if there is space, and closes the files. Blocks.

@@ -140,6 +140,7 @@ class LeaderReplica:
         self.low_watermark_listeners: Final[dict[Callable[[], None], None]] = {}
         self.follower_log_starts: Final[dict[BrokerId, Offset]] = {}
         self._confirmations: Final = Confirmations()
+        self._note_unflushed()
         if state.under_min_isr:
             self.produces.decide_all(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
 
@@ -231,10 +232,22 @@ class LeaderReplica:
     def _appended(self, size_bytes: int, now_ms: int) -> None:
         self._log.disk.free_bytes -= size_bytes
         self._note_uncommitted(self._log.log_end_offset, size_bytes)
+        if self._log.owes_flush:
+            self._note_unflushed()
         self.carry_out(self.state.appended(self._log.log_end_offset, now_ms))
         self._notify_armed()
         if not self.is_watched:
             self._host.unsettled(self)
+
+    def _note_unflushed(self) -> None:
+        """Consumers must not act on a record that flush.messages applies to while a power failure can take it back."""
+        self.state.unflushed_offset = self._log.recovery_point if self._log.owes_flush else None
+
+    def flushed(self) -> None:
+        """Call this when the log has been flushed, or flush.messages has changed."""
+        if self.state.unflushed_offset is not None:
+            self._note_unflushed()
+            self.carry_out(self.state.flushed(self._host.clock.monotonic_ms()))
 
     def _note_uncommitted(self, end_offset: Offset, size_bytes: int) -> None:
         if len(self._uncommitted) >= _UNCOMMITTED_MAX:

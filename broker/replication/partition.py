@@ -247,7 +247,7 @@ class Partition:
         )
         self.guard.take(image)
         self.log.applies_retention = True
-        self.log.on_retention = self.leader.log_start_advanced
+        self.log.on_retention, self.log.on_flushed = self.leader.log_start_advanced, self.leader.flushed
         try:
             self.compaction.began_to_lead()
             self.log.assign_epoch(image.leader_epoch, self.log.log_end_offset)
@@ -408,7 +408,7 @@ class Partition:
         leader, self.leader = self.leader, None
         if leader is not None:
             self._high_watermark = leader.state.high_watermark
-            self.log.applies_retention, self.log.on_retention = False, None
+            self.log.applies_retention, self.log.on_retention, self.log.on_flushed = False, None, None
             leader.resign(error)
         if self._follower_fetches is not None:
             self._follower_fetches.finish_all()

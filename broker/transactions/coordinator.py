@@ -128,7 +128,8 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         self._run_in_background(self._supply.run(), "producer-id-supply")
 
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> TransactionShard:
-        return TransactionShard(log, topic_id, self._context)
+        partition = self._image.topics[TRANSACTIONS_TOPIC].partitions[log.partition]
+        return TransactionShard(log, topic_id, self._context, partition.lossy_leader_epoch)
 
     def _shard_of(self, transactional_id: str) -> TransactionShard | ErrorCode:
         return self._shard(transactional_id) if transactional_id else ErrorCode.INVALID_REQUEST
@@ -141,8 +142,15 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             return ProducerResult(ErrorCode.INVALID_REQUEST)
         if not 0 < request.timeout_ms <= self._config.max_timeout_ms:
             return ProducerResult(ErrorCode.INVALID_TRANSACTION_TIMEOUT)
+        shard = self._shard_of(request.transactional_id)
+        if isinstance(shard, ErrorCode):
+            return ProducerResult(shard)
+        takes_over = request.producer_id is None and request.transactional_id in shard.entries
         result = await self._ask_with_id(request, may_be_new=True)
         assert isinstance(result, ProducerResult)
+        # Without the flush, a power failure could give the id back to the producer that was fenced.
+        if result.error is ErrorCode.NONE and takes_over and await shard.log.flush() is not ErrorCode.NONE:
+            return ProducerResult(ErrorCode.NOT_COORDINATOR)
         if result.error is ErrorCode.NONE:
             logger.info(
                 "producer_initialized transactional_id=%r producer_id=%d epoch=%d client_id=%r",
@@ -192,7 +200,8 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         if metadata is None:
             may_need_id = may_be_new
         else:
-            may_need_id = metadata.producer_epoch + _FEW_EPOCHS >= self._context.transactions.epoch_max
+            has_few_epochs = metadata.producer_epoch + _FEW_EPOCHS >= self._context.transactions.epoch_max
+            may_need_id = has_few_epochs or metadata.may_lack_epochs
         if may_need_id:
             try:
                 async with self._supply.reserved():

@@ -111,14 +111,19 @@ def _init_producer_id(
     if producer is None:
         return Decision(metadata, ProducerResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
     new = TransactionMetadata(
-        *producer, request.timeout_ms, updated_ms=context.wall_ms(), former=had, protocol=metadata.protocol
+        *producer,
+        request.timeout_ms,
+        updated_ms=context.wall_ms(),
+        former=had,
+        protocol=metadata.protocol,
+        may_lack_epochs=metadata.may_lack_epochs and is_repeated,
     )
     return Decision(new, _result_for(new))
 
 
 def _raised(metadata: TransactionMetadata, context: TransactionContext) -> ProducerIdAndEpoch | None:
     """What the next producer gets; None if that is a new producer id, and there is none."""
-    if metadata.producer_epoch + 1 < context.epoch_max:
+    if metadata.producer_epoch + 1 < context.epoch_max and not metadata.may_lack_epochs:
         return ProducerIdAndEpoch(metadata.producer_id, ProducerEpoch(metadata.producer_epoch + 1))
     producer_id = context.take_producer_id()
     return None if producer_id is None else ProducerIdAndEpoch(producer_id, ProducerEpoch(0))
@@ -248,8 +253,10 @@ def _ended(
     wait until the completion."""
     epoch, next_producer_id = metadata.producer_epoch, None
     if bumps:
-        epoch = ProducerEpoch(min(epoch + 1, context.epoch_max))
-        if epoch == context.epoch_max:
+        # An abort with the highest epoch also ends what the lost epochs have left open. A commit must not do that.
+        skips = metadata.may_lack_epochs and not commits
+        epoch = ProducerEpoch(context.epoch_max if skips else min(epoch + 1, context.epoch_max))
+        if epoch == context.epoch_max or metadata.may_lack_epochs:
             next_producer_id = context.take_producer_id()
             if next_producer_id is None and needs_next_id:
                 return None
@@ -264,6 +271,7 @@ def _ended(
         next_producer_id=next_producer_id,
         protocol=EPOCH_BUMPS if epoch != metadata.producer_epoch else 1,
         timed_out=False,
+        may_lack_epochs=metadata.may_lack_epochs and not bumps,
     )
 
 

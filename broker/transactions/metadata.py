@@ -12,6 +12,9 @@ in Empty and Complete*, with a tombstone (Kafka's state Dead).
 
 Each end of a transaction under KIP-890 (protocol 2) raises the producer's epoch. The highest epoch is kept for markers,
 and no client ever gets it: before that, the transactional id moves to a new producer id.
+
+It also moves if the log may have lost its end, as in a power failure. Epochs are not synced before they are given out,
+so any of the later ones may be in use. Producer ids are, by the controllers.
 """
 
 from __future__ import annotations
@@ -81,6 +84,7 @@ class TransactionMetadata:
     next_producer_id: ProducerId | None = None  # in a Prepare state: the id to go on with, from epoch 0
     protocol: int = 0  # of the client; in a Prepare state 2 says that the markers have a higher epoch than the records
     timed_out: bool = False  # the last transaction was aborted because it took too long
+    may_lack_epochs: bool = False  # later epochs of the producer id may have been given out, and their records lost
 
     @property
     def current(self) -> ProducerIdAndEpoch:

@@ -8,8 +8,8 @@ This broker reads both versions and writes version 1. Tagged fields below 10,000
 and Kafka passes over them:
 
 * of the value: the epoch that the client had before, so that its repeated requests are known after a failover, too, and
-  whether the transaction was aborted because of its time-out. While a transaction is open, also some empty bytes: the
-  record that ends it is longer, and must not be refused by a log that took this one;
+  whether the transaction was aborted because of its time-out, or later epochs may be lost. While a transaction is open,
+  also some empty bytes: the record that ends it is longer, and must not be refused by a log that took this one;
 * of a topic: its id, so that a topic created again under the same name is not taken for the old one.
 """
 
@@ -41,6 +41,7 @@ _TAG_PROTOCOL: Final = 2
 _TAG_PREVIOUS_EPOCH: Final = 10_000
 _TAG_TIMED_OUT: Final = 10_001
 _TAG_RESERVED: Final = 10_002
+_TAG_MAY_LACK_EPOCHS: Final = 10_003
 _TAG_TOPIC_ID: Final = 10_000  # of a topic
 _RESERVED: Final = tagged(_TAG_RESERVED, bytes(21))
 """As long as the previous and the next producer id and the time-out, which the end of a transaction may add."""
@@ -93,6 +94,8 @@ def _tags(metadata: TransactionMetadata) -> list[bytes]:
         tags.append(tagged(_TAG_TIMED_OUT, b"\1"))
     if metadata.state is TransactionState.ONGOING:
         tags.append(_RESERVED)
+    if metadata.may_lack_epochs:
+        tags.append(tagged(_TAG_MAY_LACK_EPOCHS, b"\1"))
     return tags
 
 
@@ -135,6 +138,7 @@ def parse_metadata(value: bytes) -> TransactionMetadata | None:
         next_producer_id=None if next_producer_id < 0 else ProducerId(next_producer_id),
         protocol=max(_number(tags, _TAG_PROTOCOL, _INT16), 0),
         timed_out=_TAG_TIMED_OUT in tags,
+        may_lack_epochs=_TAG_MAY_LACK_EPOCHS in tags,
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from dataclasses import replace
 
 from ...proto.kafka_types import WireError
 from ..coordination.replay import LogRecord, Replay
@@ -20,9 +21,10 @@ class TransactionReplay(Replay):
     is logged and skipped; a newer version may have left it (KIP-915).
     """
 
-    def __init__(self, name: str) -> None:
-        """`name` is that of the partition, for log lines."""
+    def __init__(self, name: str, lossy_leader_epoch: int = 0) -> None:
+        """`name` is that of the partition, for log lines. For `lossy_leader_epoch`, see `PartitionImage`."""
         self._name = name
+        self._lossy_leader_epoch = lossy_leader_epoch
         self._last: dict[bytes, LogRecord] = {}
         self._skipped_count = 0
         self.found: dict[str, TransactionMetadata] = {}
@@ -51,6 +53,8 @@ class TransactionReplay(Replay):
         metadata = None if transactional_id is None else parse_metadata(record.value)
         if transactional_id is None or metadata is None:
             self._skip(record, "of a version that is not known here")
+        elif record.leader_epoch < self._lossy_leader_epoch:
+            self.found[transactional_id] = replace(metadata, may_lack_epochs=True)
         else:
             self.found[transactional_id] = metadata
 

@@ -38,13 +38,14 @@ class TransactionShardContext(ShardContext):
 class TransactionShard(Shard[Transaction]):
     """The transactional ids of one partition of __transaction_state."""
 
-    def __init__(self, log: StateLog, topic_id: TopicId, context: TransactionShardContext) -> None:
+    def __init__(self, log: StateLog, topic_id: TopicId, context: TransactionShardContext, lossy_epoch: int) -> None:
         super().__init__(log, topic_id, context)
+        self._lossy_epoch = lossy_epoch
         self.context: TransactionShardContext = context
         self._deliveries: dict[str, MarkerDelivery] = {}  # by transactional id
 
     def new_replay(self) -> TransactionReplay:
-        return TransactionReplay(str(self))
+        return TransactionReplay(str(self), self._lossy_epoch)
 
     def take_over(self, replay: TransactionReplay) -> Iterator[None]:
         """The first tick of each transaction in a Prepare state, which comes at once, sends its markers."""

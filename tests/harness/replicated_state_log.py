@@ -345,6 +345,9 @@ class FakeStateLog:
             return Appended(end_offset, outcome, is_repeated=True)
         return self._add(Batch(self._epoch, (), model.wall_ms(), marker=marker), timeout_ms)
 
+    async def flush(self) -> ErrorCode:
+        return ErrorCode.NONE if self.leads() else ErrorCode.NOT_LEADER_OR_FOLLOWER
+
     async def still_leads(self) -> bool:
         return self.leads() and all(replica.epoch <= self._epoch for replica in self._replicated.replicas.values())
 

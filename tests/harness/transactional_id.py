@@ -54,6 +54,7 @@ class TransactionalId:
         self.responses: dict[Ticket, Response] = {}
         self._asked: dict[Ticket, Request] = {}  # not answered yet
         self._tickets = 0
+        self._lossy_batches = 0  # those from before the last power failure
         self._pending: list[_Pending] = []
         self.transaction = Transaction(NAME, self.context, self.clock.now_ms)
 
@@ -83,9 +84,10 @@ class TransactionalId:
 
     def loaded(self) -> TransactionMetadata | None:
         """What a coordinator would load now."""
-        replay = TransactionReplay("p")
-        for offset, record in enumerate(record for batch in self.log for record in batch):
-            replay.replay(LogRecord(Offset(offset), record.key, record.value))
+        replay = TransactionReplay("p", lossy_leader_epoch=1)
+        records = ((number >= self._lossy_batches, each) for number, batch in enumerate(self.log) for each in batch)
+        for offset, (is_later, record) in enumerate(records):
+            replay.replay(LogRecord(Offset(offset), record.key, record.value, leader_epoch=int(is_later)))
         for _ in replay.finish():
             pass
         return replay.found.get(NAME)
@@ -185,6 +187,12 @@ class TransactionalId:
             self._reply(ticket, refused(request, ErrorCode.NOT_COORDINATOR))
         self.transaction = Transaction(NAME, self.context, self.clock.now_ms, self.loaded())
         self.pass_time(0)
+
+    def lose_power(self, lost: int) -> None:
+        """All replicas lose their last `lost` batches."""
+        self.replicated = len(self.log) - lost
+        self._lossy_batches = self.replicated
+        self.fail_over(lost)
 
 
 def errors_of(responses: Sequence[Response]) -> set[ErrorCode]:

@@ -45,19 +45,19 @@ def start_and_stop(cluster: LocalCluster, topic: str) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("exists", [False, True])
-def test_a_new_or_empty_topic_becomes_compacted(cluster: LocalCluster, exists: bool) -> None:
-    topic = f"new-{exists}"
+@pytest.mark.parametrize("policy", [None, "delete", "compact"])
+def test_rule_47_the_topic_becomes_compacted_and_flushed(cluster: LocalCluster, policy: str | None) -> None:
+    topic = f"new-{policy}"
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-        if exists:
-            admin.create_topics([NewTopic(topic)])
+        if policy is not None:
+            admin.create_topics([NewTopic(topic, topic_configs={"cleanup.policy": policy})])
         start_and_stop(cluster, topic)
 
-        def policy() -> str:
-            [[entry]] = admin.describe_configs([ConfigResource("TOPIC", topic, {"cleanup.policy": None})]).values()
-            return entry.value
+        def settings() -> set[tuple[str, str]]:
+            [entries] = admin.describe_configs([ConfigResource("TOPIC", topic)]).values()
+            return {(entry.name, entry.value) for entry in entries}
 
-        cluster.wait_until(lambda: policy() == "compact")
+        cluster.wait_until(lambda: settings() >= {("cleanup.policy", "compact"), ("flush.messages", "1")})
         assert [len(each.replicas) for each in admin.describe_topics([topic])[0].partitions] == [3]
 
 

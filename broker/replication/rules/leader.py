@@ -124,6 +124,7 @@ class LeaderState:
         self.leader_epoch_start_offset: Final = log_end_offset
         self.log_end_offset = log_end_offset
         self.high_watermark = high_watermark
+        self.unflushed_offset: Offset | None = None  # from here on, flush.messages wants the records on disk first
         self.min_isr = min_isr
         self.isr = IsrState.settled(isr, partition_epoch)
         self._workers = workers
@@ -186,6 +187,10 @@ class LeaderState:
             if follower.stands_at(self.log_end_offset):
                 follower.last_caught_up_ms = now_ms
         self.log_end_offset = log_end_offset
+        return self._high_watermark_effects(now_ms)
+
+    def flushed(self, now_ms: int) -> Effects:
+        """The owner has raised `unflushed_offset`, or set it to None."""
         return self._high_watermark_effects(now_ms)
 
     def asked(self, now_ms: int) -> None:
@@ -300,7 +305,7 @@ class LeaderState:
     def _high_watermark_effects(self, now_ms: int) -> Effects:
         if self.high_watermark >= self.log_end_offset or self.under_min_isr:
             return ()
-        committed = self.log_end_offset
+        committed = self.log_end_offset if self.unflushed_offset is None else self.unflushed_offset
         maximal = self.isr.maximal
         for follower in self.followers.values():
             if follower.log_end_offset < committed and (

@@ -632,6 +632,29 @@ def test_flush_messages_has_a_record_on_the_disks_before_it_is_acked(replicas: t
     simulated(test)
 
 
+@pytest.mark.usefixtures("slow_disks")
+def test_rule_47_with_flush_messages_a_record_cannot_be_read_before_it_is_on_the_leaders_disk() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, replicas=(1,), flush_messages="1")
+        sent, leader = asyncio.ensure_future(produce(cluster, 1, b"a", acks=1)), partition(cluster, 1)
+        await asyncio.sleep(0.01)
+        assert (leader.log.log_end_offset, leader.log.recovery_point, leader.high_watermark) == (1, 0, 0)
+        await sent
+        assert leader.high_watermark == 1
+
+    simulated(test)
+
+
+def test_rule_47_earlier_records_are_flushed_as_soon_as_flush_messages_is_set() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster)
+        assert (await produce(cluster, 1, b"a")).error is ErrorCode.NONE
+        cluster.configure("t", {"flush.messages": "1"})
+        await cluster.until(lambda: all(partition(cluster, n).log.recovery_point == 1 for n in (1, 2, 3)))
+
+    simulated(test)
+
+
 def test_flush_messages_lets_so_many_less_one_be_acked_at_once() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,), flush_messages="3")
@@ -666,7 +689,9 @@ def test_rule_27_a_sync_that_failed_is_not_made_good_by_the_next(acks: int) -> N
         records = bytes(record_batch([b"a"], timestamps=cluster.now_ms))
         requests = [PartitionProduce("t", None, number, None, records) for number in range(2)]
         outcomes = await found.appender.produce(requests, acks, 5_000)
-        assert [outcome.error for outcome in outcomes] == [ErrorCode.NONE, ErrorCode.KAFKA_STORAGE_ERROR]
+        # With acks=all, the request waits for the high watermark, and is answered when the leader resigns.
+        refusal = ErrorCode.KAFKA_STORAGE_ERROR if acks == 1 else ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert [outcome.error for outcome in outcomes] == [ErrorCode.NONE, refusal]
         second = found.partitions.get("t", 1)
         assert second is not None
         assert (second.log.failure is None, second.log.recovery_point) == (False, 0)

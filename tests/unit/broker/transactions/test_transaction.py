@@ -64,6 +64,43 @@ def test_t21_a_transaction_goes_through_all_states_and_the_next_one_has_the_next
     assert one.ask(add(got(1), A)) == (NONE,)
 
 
+def after_lost_commit() -> TransactionalId:
+    """Epoch 1 was given out. After a power failure, the log has only the open transaction of epoch 0."""
+    one = TransactionalId()
+    producer = opened(one)
+    kept = len(one.log)
+    assert one.ask(end(producer)) == got(1)
+    one.lose_power(len(one.log) - kept)
+    return one
+
+
+def test_rule_47_after_a_power_failure_the_next_producer_gets_a_new_id_and_lost_epochs_are_aborted() -> None:
+    one = after_lost_commit()
+    ticket = one.send(init())
+    one.replicate()
+    assert [(each.producer, each.commits) for each in one.markers] == [((7, 32_767), False)]
+    one.finish()
+    assert one.responses[ticket] == got(1, 8)
+    assert one.ask(init()) == got(2, 8)
+
+
+def test_rule_47_after_a_power_failure_a_commit_moves_to_a_new_id_and_commits_no_lost_epoch() -> None:
+    one = after_lost_commit()
+    assert one.ask(end(got(0))) == got(0, 8)
+    assert [(each.producer, each.commits) for each in one.markers] == [((7, 1), True)]
+    one.finish()
+    assert one.ask(end(got(0))) == got(0, 8)
+    assert one.ask(init()) == got(1, 8)
+
+
+def test_rule_47_lost_epochs_are_remembered_over_transactions_that_raise_none_and_a_failover() -> None:
+    one = after_lost_commit()
+    assert one.ask(end(got(0), protocol=1)) == got(0)
+    one.finish()
+    one.fail_over()
+    assert one.ask(init()) == got(0, 8)
+
+
 def test_with_protocol_1_the_epoch_stays_and_so_it_does_in_the_markers() -> None:
     one = TransactionalId()
     producer = opened(one)
