@@ -11,7 +11,7 @@ import pytest
 TESTS = Path(__file__).parents[1]
 RULES_PAGE = TESTS / "RULES.md"
 LEARNERS_PAGE = TESTS.parent / "docs" / "internals" / "rules.md"
-RULES = [*map(str, range(1, 47)), *(f"T{number}" for number in range(1, 39)), *(f"K{number}" for number in range(1, 8))]
+RULES = [*map(str, range(1, 48)), *(f"T{number}" for number in range(1, 39)), *(f"K{number}" for number in range(1, 8))]
 RULES += [f"S{number}" for number in range(1, 9)]
 """Those with a T are about transactions, those with a K about the groups of Kafka Streams, and S about share groups."""
 

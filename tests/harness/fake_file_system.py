@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import os
 import threading
+from collections.abc import Container
 from dataclasses import dataclass, field
 from random import Random
 
@@ -157,6 +158,15 @@ class FakeFileSystem:
             if not self.changes_until_kill:
                 raise Killed
             self.changes_until_kill -= 1
+
+    def write_back(self, but: Container[str] = ()) -> None:
+        """The kernel writes everything to the disk, except for the content of these files."""
+        self._durable_folders = set(self.folders)
+        self._durable_names = {folder: {} for folder in self.folders}
+        for path, file in self.files.items():
+            self._durable_names[_parent(path)][path] = file
+            if path not in but:
+                file.durable = bytes(file.data)
 
     def power_cut(self, random: Random) -> None:
         """The machine loses power: unsynced data and file names survive in part, or not at all."""

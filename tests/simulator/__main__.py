@@ -19,7 +19,7 @@ import os
 import sys
 
 from simulator.campaign import GROUP_WORLDS, Kinds, campaign, story, story_of_group
-from simulator.damage.scripts import KINDS
+from simulator.damage.scripts import BLACKOUT, KINDS
 from simulator.run import run_plan
 from simulator.schedule import draw_mixed
 from simulator.worlds.transactions import play
@@ -34,7 +34,9 @@ def main() -> int:
     parser.add_argument("--world", choices=GROUP_WORLDS, help="only the histories of this small world")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="worker processes")
     parser.add_argument("--log", action="store_true", help="with --seed or --history: what the nodes log, too")
-    parser.add_argument("--damage", type=_kinds, help=f"in every run: all, none, or some of {','.join(KINDS)}")
+    parser.add_argument(
+        "--damage", type=_kinds, help=f"in every run: all, none, {BLACKOUT}, or some of {','.join(KINDS)}"
+    )
     given = parser.parse_args()
     if given.seed is not None and given.world is not None:
         _log(given.log)
@@ -50,7 +52,7 @@ def main() -> int:
 
 def _kinds(text: str) -> tuple[str, ...]:
     kinds = {"all": KINDS, "none": ()}.get(text, tuple(text.split(",")))
-    if unknown := set(kinds) - set(KINDS):
+    if unknown := set(kinds) - {*KINDS, BLACKOUT}:
         raise argparse.ArgumentTypeError(f"there is no damage of the kind {min(unknown)}")
     return kinds
 

@@ -74,6 +74,9 @@ class Run:
             self.oracles.watch_access()
         if plan.has_damage:
             self.oracles.watch_damage()
+        elif plan.may_lose_records:
+            # An election after this time-out may fork a log, and only runs with damage have an operator for that.
+            world.controller_settings.pop("unclean.recovery.timeout.ms", None)
         self.oracles.watch_progress()
         world.start()
         await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Final
 
-from simulator.damage import scripts
+from simulator.damage import blackout, scripts
 from simulator.disk_moves import LOG_DIRS
 
 PROFILES: Final[Mapping[str, tuple[str, ...]]] = {
@@ -135,6 +135,8 @@ others. Such a run costs twice as much."""
 LASTING_MS: Final = 10_000
 DAMAGED: Final = 0.4
 """The share of runs with damage (`damage/scripts.py`), also drawn independently."""
+BLACKOUTS: Final = 0.03
+"""The share of runs in which all machines lose power, and nothing else happens; also drawn independently."""
 TWO_DISKS: Final = 0.2
 """The share of the runs without damage in which brokers have two log directories."""
 SLOW_LINKS: Final = 0.06
@@ -190,6 +192,11 @@ class Plan:
     def has_throttles(self) -> bool:
         """True if the operator throttles replicas."""
         return any(fault.kind == "throttle" for fault in self.faults)
+
+    @property
+    def may_lose_records(self) -> bool:
+        """True if a broker may start as after a power failure."""
+        return any(fault.kind.startswith(("power_broker", "bit_flip", "disk")) for fault in self.faults)
 
     def without(self, places: frozenset[int]) -> Plan:
         """The same run without some of its faults."""
@@ -253,7 +260,9 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
 def draw_mixed(seed: int, kinds: tuple[str, ...] | None = None) -> Plan:
     """The plan of a seed in a campaign. It has damage of these `kinds`; if they are None, a share of all seeds has
     damage of any kind."""
-    if kinds is None:
+    if kinds is None and Random(f"{seed} blackout").random() < BLACKOUTS:
+        kinds = (scripts.BLACKOUT,)
+    elif kinds is None:
         kinds = scripts.KINDS if Random(f"{seed} is damaged").random() < DAMAGED else ()
     if kinds:
         return with_damage(draw(seed), kinds)
@@ -298,6 +307,9 @@ def with_damage(plan: Plan, kinds: tuple[str, ...]) -> Plan:
     drawn = random.choices(kinds, k=random.choice((1, 2, 2, 3)))
     if "quorum" in drawn:  # the operator does nothing else meanwhile, and starts no controller before it is time
         faults = []
+    if scripts.BLACKOUT in drawn:
+        faults, drawn = [], [scripts.BLACKOUT]
+        plan = replace(plan, controller_settings={**plan.controller_settings, **blackout.CONTROLLER_SETTINGS})
     at_ms = 300
     for kind in drawn:
         at_ms += random.choice(_PAUSES_MS)

@@ -34,6 +34,7 @@ TOMBSTONE_RETENTION_S: Final = 3
 WAIT_SECONDS_MAX: Final = 90
 _TOPIC_CONFIGS: Final = {
     "cleanup.policy": "compact",
+    "flush.messages": "1",
     "segment.bytes": "4000",
     "min.cleanable.dirty.ratio": "0.01",
     "delete.retention.ms": str(TOMBSTONE_RETENTION_S * 1000),

@@ -10,6 +10,7 @@ from typing import Any, Final
 from klamm.broker.log.state_file import SLOT_POSITIONS, STATE_FILE
 from klamm.proto.errors import KafkaError
 from klamm.proto.records.batch import batches
+from simulator.damage.blackout import blackout
 from simulator.damage.copies import BROKER_FOLDER, is_segment, partition_named_by
 from simulator.damage.injector import CONTROLLER_FOLDER, SECTOR_BYTES
 from simulator.damage.lost_quorum import lose_quorum, recover, start_old_controllers
@@ -262,5 +263,5 @@ DAMAGE_FAULTS: Final = (
     *(damage_segment, damage_file, lose_files, take_copies, restore_file),
     *(restore_partition, lose_partition, restore_broker, damage_controller, restore_controller),
     *(shift_clock, reset_clocks, churn, isolate_broker, cut_followers_off),
-    *(lose_quorum, start_brokers, start_old_controllers, recover),
+    *(lose_quorum, start_brokers, start_old_controllers, recover, blackout),
 )

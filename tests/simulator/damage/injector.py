@@ -15,6 +15,7 @@ from klamm.broker.log.errors import LogDirectoryError
 from klamm.cluster.image import MetadataImage, PartitionImage
 from klamm.controller.raft.journal import Journal
 from klamm.proto.errors import InvalidRequestError
+from klamm.proto.identifiers import BrokerId, TopicIdPartition
 from simulator.damage.copies import BROKER_FOLDER, Copies, Record, is_segment, partition_named_by, segments_of
 from simulator.machine.process import Process
 
@@ -53,6 +54,9 @@ class Injector:
         self.is_quorum_behind = False  # then, all brokers know more than the old copies
         self.on_recovered: Callable[[MetadataImage], None] = lambda _: None
         self.has_moved_clocks = False
+        self.in_sync_at_blackout: dict[
+            TopicIdPartition, tuple[BrokerId, ...]
+        ] = {}  # without the broker that stays dead
         self.deleted_names: set[str] = set()  # the brokers whose `meta.properties` the operator has deleted
         self.on_damage: Callable[[BrokerNode, str | None], None] = lambda *_: None
         """Called with the partition whose segments were damaged or exchanged; None stands for all."""

@@ -7,6 +7,8 @@ from random import Random
 from typing import Final
 
 KINDS: Final = ("segments", "files", "copies", "controllers", "clocks", "absence", "followers", "quorum")
+BLACKOUT: Final = "blackout"
+"""A kind of damage that has runs of its own."""
 SCRUB_SETTINGS: Final[Mapping[str, str]] = {"log.scrub.interval.ms": "2000", "log.scrub.bytes.per.second": str(1 << 30)}
 """With these, the scrub finds all damage within the seconds of a run."""
 
@@ -100,6 +102,11 @@ def _quorum(random: Random) -> list[Step]:
     return [*before, *loss, (random.choice((100, 2_500)), "recover"), (0, "start_all")]
 
 
+def _blackout(random: Random) -> list[Step]:
+    """The dead machine returns while the controllers wait for it, or long after the bound on that wait."""
+    return [(500, "blackout"), (random.choice((2_500, 4_000, 12_000, 12_000)), "start_all")]
+
+
 _SCRIPTS: Final = dict(
     zip(KINDS, (_segments, _files, _copies, _controllers, _clocks, _absence, _followers, _quorum), strict=True)
-)
+) | {BLACKOUT: _blackout}

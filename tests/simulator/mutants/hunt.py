@@ -109,6 +109,17 @@ def _recover(seed: int) -> BaseException | None:
     return None
 
 
+def _cut_power(seed: int) -> BaseException | None:
+    """One history of a cluster in which all machines lose power."""
+    from simulator.worlds.power_failure import play
+
+    try:
+        play(seed)
+    except Exception as error:  # noqa: BLE001 - any error is an outcome
+        return error
+    return None
+
+
 def _stream(seed: int) -> BaseException | None:
     """Several histories of a streams group."""
     from simulator.worlds.streams_group import play
@@ -128,7 +139,7 @@ def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] 
     try:
         with mutant.planted() if is_planted else nullcontext():
             worlds = {"transactions": _play, "shares": _share, "streams": _stream}
-            worlds |= {"quorum": _change_quorum, "recovery": _recover}
+            worlds |= {"quorum": _change_quorum, "recovery": _recover, "power": _cut_power}
             error = _run(seed, mutant) if mutant.world == "cluster" else worlds[mutant.world](seed)
     except Endless:
         return "liveness", f"the run did not end within {_CPU_S_MAX} s of CPU"

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.faults import DAMAGE_FAULTS
-from simulator.damage.scripts import KINDS, draw_script
+from simulator.damage.scripts import BLACKOUT, KINDS, draw_script
 from simulator.oracles.sight import replicas
 from simulator.run import run_script
 from simulator.schedule import draw, draw_mixed, with_two_disks
@@ -92,5 +92,6 @@ def test_damage_changes_no_run_without_it() -> None:
 
 
 def test_the_scripts_use_every_fault_of_damage() -> None:
-    used = {step for kind in KINDS for seed in range(50) for _, step, _ in draw_script(Random(seed), kind)}
+    kinds = (*KINDS, BLACKOUT)
+    used = {step for kind in kinds for seed in range(50) for _, step, _ in draw_script(Random(seed), kind)}
     assert used - {"calm", "kill_all", "reconnect", "preferred"} == {fault.__name__ for fault in DAMAGE_FAULTS}

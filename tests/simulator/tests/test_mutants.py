@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 from klamm.controller.decisions import brokers, state
 from simulator.damage.faults import DAMAGE_FAULTS
-from simulator.damage.scripts import KINDS
+from simulator.damage.scripts import BLACKOUT, KINDS
 from simulator.faults import FAULTS
 from simulator.mutants import MUTANTS, Mutant, table
 from simulator.mutants.hunt import Caught
 from simulator.mutants.mutant import rewrite
 from simulator.schedule import PROFILES, SCRIPTS
 
-RULES = {*range(46), *(f"T{number}" for number in range(1, 36)), *(f"K{number}" for number in range(1, 8))}
+RULES = {*range(48), *(f"T{number}" for number in range(1, 36)), *(f"K{number}" for number in range(1, 8))}
 RULES |= {f"S{number}" for number in range(1, 9)}
 
 
@@ -40,7 +40,7 @@ def test_a_mutant_changes_the_running_code_while_it_is_planted_and_leaves_it_as_
     assert mutant.rules
     assert all(rule in RULES for rule in mutant.rules)
     assert set(mutant.prefer) <= set(PROFILES)
-    assert set(mutant.damage) <= set(KINDS)
+    assert set(mutant.damage) <= {*KINDS, BLACKOUT}
     places = [(change.owner, change.name) for change in mutant.changes]
     assert len(set(places)) == len(places)
     before = [inspect.getattr_static(owner, name) for owner, name in places]

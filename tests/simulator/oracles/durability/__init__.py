@@ -271,7 +271,11 @@ class DurabilityOracle:
         leader = self._world.brokers[new.leader]
         if not leader.running or leader.epoch != image.brokers[new.leader].broker_epoch:
             return  # the controllers do not know yet that its process has ended; the next one cannot use this epoch
-        has_lost = new.leader in oracles.commits.distrusted or oracles.commits.lost_in(new.leader, key) >= 0
+        # Without a complete replica, one that was never in sync can have a better log than those that have lost theirs.
+        suspects = new.replicas if new.evidence.is_unconfirmed else (new.leader,)
+        has_lost = any(
+            each in oracles.commits.distrusted or oracles.commits.lost_in(each, key) >= 0 for each in suspects
+        )
         if not has_lost and not self._served.is_excused(key):
             return  # no fault explains it: the commit oracle reports it
         for other in new.replicas:

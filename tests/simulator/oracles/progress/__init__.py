@@ -10,6 +10,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING
 
+from klamm.controller.session_driver import SessionDriver
 from simulator.oracles.progress.bounds import Bounds
 from simulator.oracles.progress.controllers import ControllerProgress
 from simulator.oracles.progress.coordinators import CoordinatorProgress
@@ -34,6 +35,9 @@ class ProgressOracle:
         self._health = health = Health(world, hooks, oracles.decay)
         self._controllers = ControllerProgress(world, health, bounds, report)
         self._partitions = PartitionProgress(world, health, self._controllers, bounds)
+        hooks.after(
+            SessionDriver, "became_active", lambda _, driver, *__: self._partitions.activated(driver._machine.image)
+        )
         self._status = StatusProgress(world, health, self._controllers, bounds)
         self._coordinators = CoordinatorProgress(world, hooks, health, self._partitions, oracles.transactions, bounds)
 

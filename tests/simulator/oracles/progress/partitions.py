@@ -35,6 +35,11 @@ class PartitionProgress:
         self._world, self._health, self._controllers, self._bounds = world, health, controllers, bounds
         self.writable: Mapping[TopicIdPartition, Writable] = {}
         self._first_cut_s: dict[TopicIdPartition, float] = {}  # when a leader was first cut off from its followers
+        self._isr_at_activation: dict[TopicIdPartition, tuple[BrokerId, ...]] = {}
+
+    def activated(self, image: MetadataImage) -> None:
+        """A controller has become active, with this metadata."""
+        self._isr_at_activation = {state.topic_id_partition: state.isr for _, state in image.partitions()}
 
     def ready_s(self, partitions: Iterable[TopicIdPartition]) -> float:
         """Since when all these partitions must commit without delay, and their brokers reach each other."""
@@ -107,6 +112,9 @@ class PartitionProgress:
         eligible = [each for each in candidates if each in state.eligible_leader_replicas]
         if at_once := [each for each in eligible if not live.must_be_compared(each, state)]:
             return Wait(33, what, bounds.leader_s, min(map(self._served_s, at_once)))
+        if survivors := self._survivors(state, live):
+            bound_s = (len(state.replicas) - 1) * bounds.recovery_timeout_s + bounds.comparison_s
+            return Wait(37, f"{what} after a power failure", bound_s, min(map(self._served_s, survivors)))
         if not candidates or self._waits_without_limit(state):
             return Wait(33, what, bounds.leader_s, NEVER)
         if live.active.issuperset(state.replicas) and (all_s := self._served_s(*state.replicas)) != NEVER:
@@ -114,6 +122,13 @@ class PartitionProgress:
         is_eligible_away = len(eligible) < len(state.eligible_leader_replicas)
         wait_s = bounds.recovery_grace_s if is_eligible_away else bounds.recovery_timeout_s
         return Wait(33, what, len(state.replicas) * wait_s + bounds.comparison_s, min(map(self._served_s, candidates)))
+
+    def _survivors(self, state: PartitionImage, live: LiveBrokers) -> list[BrokerId]:
+        """The active replicas that were in sync when all machines lost power. This does not ask the controllers whether
+        they are right to wait. But one that became active later knows only those that the metadata names."""
+        in_sync = self._world.damage.in_sync_at_blackout.get(state.topic_id_partition, ())
+        seen = self._isr_at_activation.get(state.topic_id_partition, in_sync)
+        return [each for each in in_sync if each in live.active and (state.is_holder(each) or each in seen)]
 
     def _waits_without_limit(self, state: PartitionImage) -> bool:
         """True if the logs conflict, or a better one is away (rule 37). A run still has to heal in the end."""
