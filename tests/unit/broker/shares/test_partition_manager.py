@@ -347,6 +347,7 @@ async def test_so_are_those_below_a_start_offset_that_no_leader_has_loaded(it: S
     assert await ranges(take(it.member("a"))) == [(2, 6, 1)]
 
 
+@pytest.mark.interpreted
 @with_share_leader()
 async def test_a_new_leader_waits_for_as_long_as_the_stored_lease(it: ShareLeader) -> None:
     await it.fill(1)
