@@ -200,7 +200,8 @@ class SaslLogin:
         except LoginPostponedError as error:  # clients connect again
             raise WireError(f"login postponed: {error}") from error
         except LoginError as error:
-            return await self._refuse_token(error, version)
+            refusal = self._refuse_token(error, version)
+        return await refusal
 
     def _accept(self, response: Response, version: int) -> bytes:
         """:raises LoginError: the login has failed"""
@@ -229,8 +230,9 @@ class SaslLogin:
                 self._logged_in(response.login)
             return response.token
         except LoginError as error:
-            await self._refuse(None, str(error))
-            return None
+            reason = str(error)
+        await self._refuse(None, reason)
+        return None
 
     def _send_bare_token(self, token: bytes | None) -> Parts | None:
         if token is not None:

@@ -265,13 +265,7 @@ class Partitions:
     async def _flush(self, partition: Partition, renewed: int) -> None:
         """`renewed` is how often the fetchers had been renewed when the flush was requested."""
         try:
-            await partition.log.flush()
-        except DescriptorsExhaustedError as error:
-            logger.warning("flush_delayed partition=%s error=%s", partition, error)
-            await asyncio.sleep(_FLUSH_AGAIN_SECONDS)
-        except KafkaStorageError as error:  # if the log has failed too, `_log_failed` does the rest
-            logger.error("flush_failed partition=%s error=%s", partition, error)
-            if partition.log.failure is None:
+            if await self._flush_must_be_repeated(partition):
                 await asyncio.sleep(_FLUSH_AGAIN_SECONDS)
         finally:
             del self._flushes[partition]
@@ -280,6 +274,17 @@ class Partitions:
             if renewed != self._fetchers_renewed:  # the leader's fetcher may have ended, without partitions
                 async with self._changes:
                     await self._renew_fetchers()
+
+    async def _flush_must_be_repeated(self, partition: Partition) -> bool:
+        try:
+            await partition.log.flush()
+        except DescriptorsExhaustedError as error:
+            logger.warning("flush_delayed partition=%s error=%s", partition, error)
+            return True
+        except KafkaStorageError as error:  # if the log has failed too, `_log_failed` does the rest
+            logger.error("flush_failed partition=%s error=%s", partition, error)
+            return partition.log.failure is None
+        return False
 
     def _fetch(self, partition: Partition) -> None:
         """Begins to fetch from the partition's leader, if there is one, as soon as the log allows."""
