@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from ..cluster.clock import Clock
 from ..cluster.image import MetadataImage
@@ -16,6 +16,7 @@ from ..cluster.process.log_levels import log_levels
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.identifiers import NONE_ID
+from ..transport.budget import Budget
 from ..transport.timeouts import GrowingTimeouts
 from ..transport.tls.certificates import Certificates
 from .access.client_warnings import ClientWarnings
@@ -50,6 +51,7 @@ from .replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS, PROMPT_
 from .replication.streams.transport import GrpcReplicaTransport
 from .rpc.admin import AdminCommands
 from .rpc.client_listing import Listeners
+from .rpc.client_memory import GrpcMemory
 from .rpc.connection_watch import ConnectionWatch
 from .rpc.logins import GrpcLogins
 from .rpc.records import RecordsService
@@ -263,7 +265,8 @@ class BrokerComponents:
         self, make_service: Callable[..., BrokerService], make_records: Callable[..., RecordsService]
     ) -> None:
         config, commands, producer_ids = self._config, self._commands, self._producer_ids
-        connections = ConnectionWatch(config.grpc_limits, has_logins=config.grpc_security.sasl is not None)
+        memory = GrpcMemory(self.replica_manager.large_responses)
+        connections = ConnectionWatch(config.grpc_limits, memory, has_logins=config.grpc_security.sasl is not None)
         self.connections = connections
         self.logins = GrpcLogins(config.grpc_security, self.image, self._clock, commands.submit, connections.logged_in)
         authorizer = self._authorizer
@@ -281,7 +284,7 @@ class BrokerComponents:
             quotas,
             self.logins,
             warnings,
-            connections.expel,
+            memory,
             Listeners(connections.open_peers, list if self._kafka is None else self._kafka.open_connections),
         )
         new_topics = NewTopics(config.node_id, self._clock, partial(ask_leaders, network=config.network))
@@ -305,6 +308,7 @@ class BrokerComponents:
             quotas=quotas,
             client_warnings=warnings,
             fetch_sessions=fetch_sessions(config.fetch_sessions_max),
+            unsent_responses=memory.responses,
             login_counts=self.logins.counts,
         )
         self.jobs = JobStreams(self.forwarder, self.groups, self.share_manager)
@@ -326,9 +330,20 @@ class BrokerComponents:
             connections=dict if self._kafka is None else self._kafka.connection_counts,
             remote_offsets=RemoteOffsets(self.image, config.network),
             client_warnings=context.client_warnings,
+            budgets=self._budgets(),
             per_partition=config.monitoring.per_partition,
             security=partial(security_families, config.listeners_with_logins, self.logins.counts, context.authorizer),
         )
+
+    def _budgets(self) -> list[Budget[Any]]:
+        """The limits on what clients can make this broker hold (docs/security/memory.md)."""
+        context, grpc, watch = self.kafka_context, self.service.memory, self.connections
+        budgets: list[Budget[Any]] = [grpc.responses, grpc.large.budget, grpc.calls, grpc.requests, grpc.unprepared]
+        budgets += watch.arriving, watch.places, self.share_manager.sessions
+        budgets += context.fetch_sessions.budget, context.share_sessions.budget
+        if (kafka := self._kafka) is not None:
+            budgets += kafka.limits.requests, kafka.limits.paused, kafka.limits.places, kafka.unauthenticated.memory
+        return budgets
 
     def _fill_heartbeat(self, heartbeat: BrokerHeartbeat, is_first: bool) -> None:
         self.replica_manager.partitions.leaderless.fill(heartbeat, is_first)

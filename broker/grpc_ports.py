@@ -23,6 +23,7 @@ from .components import BrokerComponents
 from .config import BrokerConfig
 from .replication.streams.service import ReplicationServicer
 from .rpc.cut_off_guard import CutOffGuard
+from .rpc.memory_guard import MemoryGuard
 
 CLIENT_SERVICES: Final = ("klamm.v1.Broker", "klamm.records.v1.Records")
 NODE_SERVICES: Final = ("klamm.v1.Forwarding", "klamm.v1.Replication")
@@ -72,11 +73,13 @@ class GrpcPorts:
         self.health = add_standard_services(for_clients, names)
 
     def _guards(self, components: BrokerComponents) -> list[grpc.aio.ServerInterceptor]:
-        guards: list[grpc.aio.ServerInterceptor] = [CutOffGuard(components.cut_off.is_cut_off)]
+        memory = components.service.memory
+        # The first decides anew for each call. The others remember the handlers behind them.
+        guards: list[grpc.aio.ServerInterceptor] = [CutOffGuard(components.cut_off.is_cut_off), MemoryGuard(memory)]
         if components.logins.asks:
             from .rpc.login_guard import LoginGuard
 
-            guards.append(LoginGuard(components.logins, components.connections.expel))
+            guards.append(LoginGuard(components.logins, memory.expel, memory.identify))
         if self._config.authorization.enabled:
             from .rpc.entry_guard import EntryGuard
 

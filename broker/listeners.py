@@ -109,8 +109,8 @@ class KafkaConfig:
         "queued.max.request.bytes",
         268_435_456,
         parse_int(minimum=1024),
-        "The memory for Kafka requests that wait to be processed, over all connections. When it is used up, the "
-        "broker stops reading from clients until requests are done.",
+        "The memory for Kafka requests that arrive or wait to be processed, over all connections. One user gets at "
+        "most half of it. Beyond its share, the broker stops reading a user's large requests until others are done.",
     )
     connections_idle_ms_max: int = setting(
         "connections.max.idle.ms",
@@ -120,10 +120,10 @@ class KafkaConfig:
     )
     connections_max: int = setting(
         "max.connections",
-        _INT_MAX,
+        20_000,
         parse_int(minimum=0, maximum=_INT_MAX),
         "The number of Kafka connections that may be open at the same time. Further connections are closed at once. "
-        "With the prefix listener.name.NAME., it limits one listener.",
+        "One user gets at most nine tenths of them. With the prefix listener.name.NAME., it limits one listener.",
     )
     connections_per_ip_max: int = setting(
         "max.connections.per.ip",

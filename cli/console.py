@@ -110,11 +110,12 @@ def _serve(
     try:
         import uvicorn
 
-        from ..console.app import make_app
+        from ..console.app import CONNECTIONS_MAX, make_app
         from ..console.local_nodes import FolderNodes
         from ..console.records.contents import Contents
         from ..console.records.settings import ConsoleSettings, ConsoleSettingsError
         from ..console.visitors import Visitors
+        from ..transport.http_limits import HttpLimits
     except ModuleNotFoundError as error:
         raise DeployError(f"the console needs the package {error.name}: pip install 'klamm[console]'") from None
     settings: dict[str, Any] = {} if servers is None else {"bootstrap_servers": servers}
@@ -138,6 +139,8 @@ def _serve(
             webbrowser.open(address if login else f"{address}?token={visitors.ticket()}")
         config = uvicorn.Config(
             make_app(visitors, [*_LOOPBACK, "[::1]", host, *names]),
+            http=HttpLimits(CONNECTIONS_MAX).protocol(),
+            ws="none",
             log_level="warning",
             access_log=False,
             # Localhost is not trusted by default: any local user could forge an address.

@@ -21,6 +21,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ..proto.errors import KafkaError, NodeNotReadyError, UnknownTopicOrPartitionError
 from ..schemas.registry_client import RegistryError
+from ..transport.budget import Budget
+from ..transport.http_limits import CLIENT
 from .pages import (
     access,
     brokers,
@@ -49,6 +51,9 @@ HEADERS: Final = {
     "Referrer-Policy": "same-origin",
     "Cache-Control": "no-store",
 }
+CONNECTIONS_MAX: Final = 500
+READERS_MAX: Final = 24
+"""Searches, exports and live views of records at the same time. Each has a consumer with its buffers."""
 _ROOT: Final = re.compile(f"{ROOTS}[^/]+")
 _OPEN_TO_ALL: Final = ("/static/", "/login")
 _ABOUT_CLUSTER: Final = ("/topics", "/groups", "/queues", "/transactions", "/clients", "/brokers", "/access")
@@ -74,7 +79,7 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
         response.delete_cookie(COOKIE, visit.root)
         return response
 
-    return Starlette(
+    app = Starlette(
         lifespan=lifespan,
         routes=[
             Mount("/static", StaticFiles(directory=STATIC)),
@@ -95,6 +100,8 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
         ],
         exception_handlers={HTTPException: _http_error, KafkaError: _cluster_error, RegistryError: _registry_error},
     )
+    app.state.readers = Budget("console_readers", READERS_MAX)
+    return app
 
 
 class LoginMiddleware:
@@ -121,6 +128,7 @@ class LoginMiddleware:
         if not isinstance(visit, Visit):
             await (visit or self._app)(scope, receive, send_with_headers)
             return
+        scope[CLIENT] = f"User:{visit.user}" if visit.user else "the owner of the console"
         request = Request({**scope, "root_path": visit.root})
         request.state.visit = visit
         try:

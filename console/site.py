@@ -27,6 +27,7 @@ from ..proto.errors import (
     TopicAuthorizationFailedError,
 )
 from ..schemas.registry_client import RegistryError, RegistryUnavailableError
+from ..transport.http_limits import EXCHANGE
 from .shown_settings import description_parts, input_text, size_hint
 from .visitors import Notice, Visit
 
@@ -161,6 +162,13 @@ def rows_of(request: Request, items: Sequence[Item], parameter: str = "page") ->
 
 
 Change = Callable[[Request, FormData], Awaitable[str]]
+
+
+def admit_reader(request: Request) -> None:
+    """Call this before a request reads records. :raises HTTPException: the user has too many such requests under way"""
+    exchange = request.scope.get(EXCHANGE)
+    if exchange is not None and not exchange.take(request.app.state.readers, 1):
+        raise HTTPException(429, "Too many searches and live views are open. Close some, and try again.")
 
 
 def change(do: Change) -> Callable[[Request], Awaitable[Response]]:

@@ -97,10 +97,11 @@ _DEFAULTS: Final = {
         "",
         "a response has at most 16 MiB or one batch, even if the consumer asks for more",
     ),
+    "max.connections": ("no limit", "", "further connections are closed, so that they cannot fill the memory"),
     "queued.max.request.bytes": (
         "no limit",
         "",
-        "a broker that has reached the limit stops reading requests for a moment",
+        "a broker stops reading the large requests of a user who has reached its share",
     ),
 }
 

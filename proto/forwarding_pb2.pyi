@@ -63,10 +63,13 @@ class ForwardedRequest(_message.Message):
         MEMBER_ID_FIELD_NUMBER: _builtins.int
         PARTITIONS_FIELD_NUMBER: _builtins.int
         SESSION_ID_FIELD_NUMBER: _builtins.int
+        USER_FIELD_NUMBER: _builtins.int
         group_id: _builtins.str
         member_id: _builtins.str
         session_id: _builtins.str
         """never used again, so that a late request cannot touch the member's next session"""
+        user: _builtins.str
+        """whose share of the sessions it counts against"""
         @_builtins.property
         def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ForwardedPartition]: ...
         def __init__(
@@ -76,10 +79,11 @@ class ForwardedRequest(_message.Message):
             member_id: _builtins.str = ...,
             partitions: _abc.Iterable[Global___ForwardedPartition] | None = ...,
             session_id: _builtins.str = ...,
+            user: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "member_id", b"member_id", "partitions", b"partitions", "session_id", b"session_id"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "member_id", b"member_id", "partitions", b"partitions", "session_id", b"session_id", "user", b"user"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

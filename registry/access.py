@@ -8,8 +8,6 @@ from typing import Any, Final, Protocol
 
 CALLER: Final = "klamm.caller"
 """The key of the `Caller` in the ASGI scope of a request. It is None if everybody may do everything."""
-CLIENT: Final = "klamm.client"
-"""The ASGI scope key that identifies the client: its user, or else its address. Limits apply per client."""
 
 
 class Action(StrEnum):

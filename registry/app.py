@@ -5,9 +5,10 @@ Starlette's router is not used: it matches the decoded path, in which the `%2F` 
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Final
 from urllib.parse import unquote
 
@@ -17,6 +18,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..cluster.process.bounded_log import BoundedLog
 from ..cluster.security import audit_trail
+from ..transport.http_limits import EXCHANGE
 from . import schema_routes as schemas
 from . import setting_routes as settings
 from . import subject_routes as subjects
@@ -30,6 +32,7 @@ from .subjects import context_named
 MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _RESPONSE_TYPES: Final = (MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json")
 _WILDCARD: Final = re.compile(r"(?:^|,)\s*(?:application/|\*/)?\*(?!/)")
+_PIECE_BYTES: Final = 1024 * 1024
 Handler = Callable[..., Awaitable[object]]
 
 _CONFIG: Final[Mapping[str, Handler]] = {
@@ -71,7 +74,8 @@ ROUTES: Final[Mapping[str, Mapping[str, Handler]]] = {
     "/v1/metadata/version": {"GET": settings.get_server_version},
     "/associations/resources/{namespace}/{topic}": {"GET": settings.list_associations},
 }
-"""A handler returns a value for JSON, a string, which is sent as it is, or None for no content."""
+"""A handler returns a value for JSON, the entries of a list one by one, a string, which is sent as it is, or None for
+no content."""
 _PATTERNS: Final = [(re.compile(re.sub(r"\{\w+\}", "([^/]+)", path.rstrip("/")) + "/?"), path) for path in ROUTES]
 _IN_CONTEXT: Final = re.compile(r"/contexts/([^/]+)(/.+)")
 _dump: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
@@ -91,12 +95,14 @@ def create_app(store: Store, sandbox: Parser, access: Access = ALLOW_ALL) -> ASG
             media_type = _media_type(scope)
             handler, arguments, context = _route(scope)
             result = await handler(Call(services, scope, receive, context), *arguments)
+            pieces = _pieces(result)
+            first = await anext(pieces)
         except RegistryError as error:
             await error_response(error, media_type)(scope, receive, send)
         except ClientDisconnect:
             pass
         else:
-            await _respond(result, media_type, send)
+            await _respond(first, pieces, media_type, scope, send)
 
     return app
 
@@ -118,13 +124,47 @@ def _media_type(scope: Scope) -> str:
     raise RegistryError(Code.NOT_ACCEPTABLE, f"The registry responds with JSON. Send 'Accept: {MEDIA_TYPE}'.")
 
 
-async def _respond(result: object, media_type: str, send: Send) -> None:
-    status, headers, body = 204, [], b""
-    if result is not None:
-        status, body = 200, (result if isinstance(result, str) else _dump(result)).encode(errors="replace")
-        headers = [(b"content-length", b"%d" % len(body)), (b"content-type", media_type.encode())]
-    await send({"type": "http.response.start", "status": status, "headers": headers})
-    await send({"type": "http.response.body", "body": body})
+async def _pieces(result: object) -> AsyncIterator[tuple[bytes | None, bool]]:
+    """The body, and whether more of it follows. A list can be as large as the registry, so it is never built whole."""
+    if not isinstance(result, list | AsyncIterator):
+        text = result if result is None or isinstance(result, str) else _dump(result)
+        yield None if text is None else text.encode(errors="replace"), False
+        return
+    piece, separator = bytearray(b"["), b""
+    async for entry in _each(result) if isinstance(result, list) else result:
+        piece += separator + _dump(entry).encode()
+        separator = b","
+        if len(piece) >= _PIECE_BYTES:
+            body, piece = bytes(piece), bytearray()
+            yield body, True
+    yield bytes(piece + b"]"), False
+
+
+async def _each(entries: list[object]) -> AsyncIterator[object]:
+    for entry in entries:
+        yield entry
+
+
+async def _respond(
+    first: tuple[bytes | None, bool],
+    rest: AsyncIterator[tuple[bytes | None, bool]],
+    media_type: str,
+    scope: Scope,
+    send: Send,
+) -> None:
+    """After an error in a later piece the response stays incomplete, and the server closes the connection."""
+    body, has_more = first
+    headers = [] if body is None else [(b"content-type", media_type.encode())]
+    if body is not None and not has_more:
+        headers.append((b"content-length", b"%d" % len(body)))
+    await send({"type": "http.response.start", "status": 200 if headers else 204, "headers": headers})
+    await send({"type": "http.response.body", "body": body or b"", "more_body": has_more})
+    while has_more:
+        await asyncio.sleep(0)  # other requests get their turn
+        if EXCHANGE in scope and scope[EXCHANGE].connection.is_closed:
+            return
+        body, has_more = await anext(rest)
+        await send({"type": "http.response.body", "body": body, "more_body": has_more})
 
 
 def _route(scope: Scope) -> tuple[Handler, list[str], str | None]:

@@ -11,8 +11,9 @@ from starlette.types import Receive, Scope
 
 from ..cluster.process.bounded_log import BoundedLog
 from ..proto.access_control import ANONYMOUS
+from ..transport.http_limits import CLIENT
 from . import bodies
-from .access import CALLER, CLIENT, Access, Action
+from .access import CALLER, Access, Action
 from .audit import Author
 from .decision import Answers, Decision, Render
 from .decision_runner import DecisionRunner

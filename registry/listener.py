@@ -9,8 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections import Counter
-from contextlib import suppress
 from typing import Any, Final
 
 import uvicorn
@@ -22,6 +20,7 @@ from ..cluster.process.bounded_log import BoundedLog, BoundedRecords
 from ..cluster.process.held_port import hold_port, release_port
 from ..cluster.settings.node_config import Address
 from ..transport.cancellation import end_tasks
+from ..transport.http_limits import HttpConnection, HttpLimits
 from ..transport.tls.ssl_contexts import ServerContexts
 from .middleware import CERTIFICATE
 from .settings import Listener, RegistrySettings
@@ -32,7 +31,7 @@ HEAD_BYTES_MAX: Final = 32 * 1024
 FIRST_REQUEST_S_MAX: Final = 10.0
 """The time limit for the TLS handshake and the headers of the first request."""
 REQUEST_S_MAX: Final = 60.0
-"""The time limit from the headers of a request to its response."""
+"""The time limit from the headers of a request to its response, and for each further piece of that."""
 IDLE_S_MAX: Final = 120.0
 """The time a client has to read a response and send the headers of its next request."""
 STOP_S_MAX: Final = 5.0
@@ -44,9 +43,9 @@ _UVICORN_LOGGER: Final = "uvicorn.error"
 class Connection:
     """One client's connection. It lasts until it is closed, or its deadline has passed."""
 
-    def __init__(self, host: str) -> None:
+    def __init__(self, host: str, limits: HttpLimits) -> None:
         self.host = host
-        self.is_busy = False
+        self.counted = HttpConnection(limits, host, self.end)
         self.is_over = asyncio.Event()
         self.deadline = asyncio.timeout(FIRST_REQUEST_S_MAX)
 
@@ -65,21 +64,27 @@ class _Protocol(H11Protocol):
         super().__init__(config, state, {})
         self._connection = connection
         self._next_app: Any = self.app
+
+    def connection_made(self, transport: Any) -> None:
+        super().connection_made(transport)
+        self._next_app = self._connection.counted.limited(self._next_app, transport, self._has_progressed)
         self.app = self._serve
+
+    def _has_progressed(self) -> None:
+        self._connection.allow(REQUEST_S_MAX)
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
+        self._connection.counted.closed()
         self._connection.is_over.set()
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         tls = self.transport.get_extra_info("ssl_object")
         scope[CERTIFICATE] = None if tls is None else tls.getpeercert(binary_form=True)
-        self._connection.is_busy = True
         self._connection.allow(REQUEST_S_MAX)
         try:
             await self._next_app(scope, receive, send)
         finally:
-            self._connection.is_busy = False
             self._connection.allow(IDLE_S_MAX)
 
 
@@ -89,7 +94,7 @@ class Listeners:
     def __init__(self, settings: RegistrySettings) -> None:
         """:raises KafkaConfigurationError: the certificates cannot be used"""
         self.urls: list[Listener] = []  # with the actual ports
-        self.connections: list[Connection] = []  # the oldest first
+        self.limits: Final = HttpLimits(settings.connections_max)
         self._settings = settings
         tls = settings.tls
         self._contexts = None if tls is None else ServerContexts(tls.open(), tls.client_auth, tls.configure)
@@ -152,7 +157,7 @@ class Listeners:
                 self._log.warning("registry_accept_failed error=%s", error)
                 await asyncio.sleep(_ACCEPT_PAUSE_S)
                 continue
-            connection = Connection(address[0])
+            connection = Connection(address[0], self.limits)
             protocol = _Protocol(config, self._state, connection)
             task = asyncio.create_task(self._run(connection, protocol, accepted, listener))
             self._serving.add(task)
@@ -164,7 +169,7 @@ class Listeners:
         transport: Any = None
         try:
             async with connection.deadline:
-                self._admit(connection)
+                connection.counted.opened()
                 accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 loop = asyncio.get_running_loop()
                 transport, _ = await loop.connect_accepted_socket(lambda: protocol, accepted, ssl=context)
@@ -175,24 +180,11 @@ class Listeners:
             self._log.info("registry_connection_failed address=%s error=%r", connection.host, error)
         finally:
             connection.is_over.set()
-            with suppress(ValueError):
-                self.connections.remove(connection)
+            connection.counted.closed()
             if transport is not None:
                 transport.abort()  # `close` would keep the socket until the client has read everything
             else:
                 accepted.close()
-
-    def _admit(self, connection: Connection) -> None:
-        """Admits a new connection. At the limit, the address with the most connections loses one, preferably its oldest
-        idle one.
-        """
-        if len(self.connections) >= self._settings.connections_max:
-            counts = Counter(each.host for each in (*self.connections, connection))
-            evicted = max(self.connections, key=lambda each: (counts[each.host], not each.is_busy))
-            self.connections.remove(evicted)
-            evicted.end()
-            self._log.warning("registry_connection_evicted address=%s reason=max.connections is reached", evicted.host)
-        self.connections.append(connection)
 
 
 def _cannot_listen(listener: Listener, error: OSError) -> OSError:

@@ -17,7 +17,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ..cluster.process.monitoring.http_listener import is_foreign_host
 from ..schemas.registry_client import READY_PATH
-from .access import CALLER, CLIENT
+from ..transport.http_limits import CLIENT
+from .access import CALLER
 from .app import error_response
 from .errors import Code, RegistryError
 from .logins import Logins

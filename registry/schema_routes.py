@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from operator import attrgetter
 
 from ..schemas.schema import SchemaType
@@ -54,7 +55,7 @@ async def list_ids(call: Call, guid: str) -> list[Json]:
     return [{"context": context, "id": schema_id} for context, schema_id in ids]
 
 
-async def list_schemas(call: Call) -> list[Json]:
+async def list_schemas(call: Call) -> AsyncIterator[Json]:
     """The versions of many subjects, with their schemas."""
     state, prefix = await call.store.current(), call.prefix()
     only_deleted = call.flag("deletedOnly")
@@ -62,7 +63,10 @@ async def list_schemas(call: Call) -> list[Json]:
     subjects = sorted(each for each in state.subjects if has_prefix(each, prefix))
     versions = [each for subject in subjects for each in state.versions(subject, deleted=deleted)[first:]]
     shown = await call.readable(each for each in versions if each.deleted or not only_deleted)
-    return [(await call.formatted(each)).to_json() for each in call.page(shown)]
+    page = call.page(shown)
+    for each in page if call.query.get("format") else ():
+        await call.formatted(each)  # once the response has begun, it cannot become an error
+    return ((await call.formatted(each)).to_json() for each in page)
 
 
 async def list_types(call: Call) -> list[str]:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from starlette.types import ASGIApp
 
 from ..cluster.process.log_format import report_waiting
+from ..cluster.process.monitoring.budget_metrics import budget_families
 from ..cluster.process.monitoring.metrics import Family, counter, gauge
 from ..proto.client_warnings.libraries import KIT_CLIENT_PREFIX
 from ..proto.errors import (
@@ -127,7 +128,9 @@ class RegistryServer:
 
     def metrics(self) -> Iterator[Family]:
         yield gauge("klamm_registry_ready", "1 if /readyz says so.", int(self.not_ready() is None))
-        yield gauge("klamm_registry_connections", "Open connections of clients.", len(self._listeners.connections))
+        limits = self._listeners.limits
+        yield gauge("klamm_registry_connections", "Open connections of clients.", limits.connections.total)
+        yield from budget_families([limits.connections, limits.requests, limits.responses])
         yield counter("klamm_registry_failed_logins_total", "Logins that the cluster refused.", self._logins.failures)
         yield from self._requests.families()
         yield from store_families(self._store)

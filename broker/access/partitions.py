@@ -71,12 +71,14 @@ class ClientPartitions:
         "_unwatched",
         "_watch",
         "_writable",
+        "owner",
     )
 
     def __init__(self, replicas: ReplicaManager, client: Client, watch: ClientWatch) -> None:
         self._replicas = replicas
         self._client = client
         self._watch = watch
+        self.owner = client.identity.owner
         self._unwatched = 0  # requests without acks=all that pass before the watch sees the next
         self._rules: AccessRules | None = None  # those that allowed everything below
         self._readable: set[str] = set()
@@ -194,13 +196,15 @@ class ClientPartitions:
                 if partition.topic not in self._readable and not self.may_read(partition.topic):
                     refused[place] = NOT_READABLE
         if not refused:
-            outcomes = self._replicas.reader.read(fetch)
+            outcomes = self._replicas.reader.read(fetch, self.owner)
             if fetch.beside_aborted:
                 self._watch.read_uncommitted(fetch.beside_aborted.pop())
             return outcomes
         readable = [partition for place, partition in enumerate(fetch.partitions) if place not in refused]
         first = fetch.first % len(readable) if readable else 0
-        return with_refused(self._replicas.reader.read(fetch.replace(partitions=readable, first=first)), refused)
+        return with_refused(
+            self._replicas.reader.read(fetch.replace(partitions=readable, first=first), self.owner), refused
+        )
 
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
         """None if the outcomes of `read` can be sent at once. Otherwise a future that is done when to `read` again."""

@@ -49,7 +49,7 @@ class ClientShares:
 
     def open(self, group_id: str, member_id: str) -> ShareMember | ErrorCode:
         """See `SharePartitionManager.open`."""
-        return self.group_error(group_id) or self._share_manager.open(group_id, member_id)
+        return self.group_error(group_id) or self._share_manager.open(group_id, member_id, self._partitions.owner)
 
     def unreadable(self, partitions: Collection[TopicIdPartition]) -> set[TopicIdPartition]:
         """Those of the partitions that the client may not read. A topic that this broker does not know has no name to

@@ -122,6 +122,7 @@ class JobSource:
             group_id=self._taker.group_id,
             member_id=self._taker.member_id,
             partitions=self._partitions,
+            user=self._taker.caller.memory.user,
         )
         return ForwardedRequest(open_session=request)
 

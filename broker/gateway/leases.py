@@ -40,7 +40,7 @@ class Leases:
     async def open_session(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
         asked = request.open_session
         if asked.session_id not in held:
-            member = self._share_manager.open(asked.group_id, asked.member_id)
+            member = self._share_manager.open(asked.group_id, asked.member_id, asked.user)
             if isinstance(member, ErrorCode):
                 raise error_for(member)
             held[asked.session_id] = _Lease(member, self._forwarder)

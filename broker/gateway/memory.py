@@ -16,7 +16,9 @@ decoded, but never fourfold."""
 
 
 class Memory(Protocol):
-    """See `rpc.response_budget.ConnectionMemory`."""
+    """See `rpc.client_memory.GrpcConnection`."""
+
+    user: str
 
     @property
     def is_full(self) -> bool: ...

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from typing import Final
 
 from ...cluster.image import TopicImage
@@ -17,7 +16,6 @@ from ...proto.errors import (
     KafkaError,
     MessageSizeTooLargeError,
     RequestTimedOutError,
-    ThrottlingQuotaExceededError,
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
     error_for,
@@ -30,8 +28,6 @@ from ..access.partitions import limit_wait
 from ..peers.decoding import HEADERS_MAX
 from ..peers.forwarder import Forwarder
 from ..peers.routing import Retries
-from ..replication.batches.prepared_batch import IN_LINE_BYTES_MAX
-from ..replication.slow_appends import UNPREPARED_BYTES_MAX
 from .caller import Caller, check_topic_name
 
 RECORDS_MAX: Final = 10_000
@@ -56,31 +52,6 @@ def check_publish(caller: Caller, request: PublishRequest) -> None:
         raise InvalidRequestError(f"the request has {len(request.records)} records; it must have 1 to {RECORDS_MAX}")
     if request.timeout_ms < 0:
         raise InvalidRequestError("timeout_ms must not be negative")
-
-
-class PublishBudget:
-    """The bytes of the requests that are under way, which may wait for a quota, a leader or its replicas.
-
-    gRPC has read a request before the broker sees it, so waiting would free nothing: one beyond the budget is refused.
-    The limits are those of Produce. Each user has a budget, so that one whose partition is stuck stops no other.
-    """
-
-    def __init__(self) -> None:
-        self._held_bytes: Counter[str] = Counter()
-
-    @contextmanager
-    def holding(self, principal: str, size_bytes: int) -> Iterator[None]:
-        """:raises ThrottlingQuotaExceededError: the request is not small, and the user's budget is used up."""
-        if size_bytes > IN_LINE_BYTES_MAX and self._held_bytes[principal] >= UNPREPARED_BYTES_MAX:
-            held = f"{principal} has {UNPREPARED_BYTES_MAX >> 20} MiB of requests under way at this broker"
-            raise ThrottlingQuotaExceededError(f"no record was written: {held}; try again when some have ended")
-        self._held_bytes[principal] += size_bytes
-        try:
-            yield
-        finally:
-            self._held_bytes[principal] -= size_bytes
-            if not self._held_bytes[principal]:
-                del self._held_bytes[principal]
 
 
 class Publication:

@@ -42,8 +42,11 @@ PIPELINED_MAX: Final = 256
 WRITE_BUFFER_BYTES: Final = 128 * 1024
 """No further request of a connection begins while the kernel has yet to take more than this of its responses."""
 
-_UNAUTHENTICATED_READ_BYTES_MAX: Final = 4096
-"""For one read before the login. Splitting it into requests does not wait for a turn."""
+_SHORT_READ_BYTES: Final = 4096
+"""For one read before the login, or while the user has no memory for requests left."""
+_PLAIN_READ_AHEAD_BYTES: Final = 64 * 1024
+_TLS_READ_AHEAD_BYTES: Final = 768 * 1024
+"""A transport with TLS has buffers of its own, and goes on filling them after reading was paused."""
 _CLOSE_DELAY_SECONDS: Final = 0.2
 """From the response that a login has failed until the connection is closed."""
 _PRODUCE: Final = b"\0\0"
@@ -55,6 +58,7 @@ class Connection(asyncio.BufferedProtocol):
 
     __slots__ = (
         "_broker",
+        "_client",
         "_closing",
         "_dispatcher",
         "_draining",
@@ -77,8 +81,11 @@ class Connection(asyncio.BufferedProtocol):
         "active_at",
         "complete_bytes",
         "connection_id",
+        "is_waiting",
         "peer",
+        "read_ahead_bytes",
         "unfinished_bytes",
+        "user",
     )
 
     def __init__(self, listener: ListenerContext, frames: FrameReader, connection_id: int) -> None:
@@ -101,7 +108,11 @@ class Connection(asyncio.BufferedProtocol):
         self._requests_bytes = 0  # complete requests that wait, or whose bytes are needed until they are answered
         self.connection_id = connection_id
         self.peer = ""
-        # Memory held by the request that is still arriving, and by complete ones, as last reported to `limits`.
+        self._client = NOBODY  # as last reported to `limits`
+        self.user = ""
+        self.read_ahead_bytes = _PLAIN_READ_AHEAD_BYTES
+        self.is_waiting = False
+        # Memory for the request that is still arriving, and for complete ones, as last reported to `limits`.
         self.unfinished_bytes = 0
         self.complete_bytes = 0
         self.active_at = self._now()
@@ -140,6 +151,10 @@ class Connection(asyncio.BufferedProtocol):
             refusal = refusal or str(error)
         self._dispatcher = Dispatcher(self._listener, self.connection_id, client, address[0], address[1])
         self._broker.stalled_producers.opened(self.connection_id, self)
+        self._client, self.user = client, client.owner
+        refusal = refusal or self._limits.identified(self)
+        if transport.get_extra_info("ssl_object") is not None:
+            self.read_ahead_bytes = _TLS_READ_AHEAD_BYTES
         if not refusal:
             self._throttle_new(self._limits.pause_for_new(self._listener.name))
         if self._listener.sasl is not None:
@@ -203,7 +218,9 @@ class Connection(asyncio.BufferedProtocol):
 
     def get_buffer(self, sizehint: int) -> memoryview:
         buffer, login = self._frames.buffer(), self._login
-        return buffer[:_UNAUTHENTICATED_READ_BYTES_MAX] if login is not None and login.is_unauthenticated else buffer
+        if login is not None and login.is_unauthenticated:
+            return buffer[:_SHORT_READ_BYTES]
+        return buffer[:_SHORT_READ_BYTES] if not self.unfinished_bytes and self._limits.is_short(self.user) else buffer
 
     def buffer_updated(self, nbytes: int) -> None:
         login = self._login
@@ -254,16 +271,24 @@ class Connection(asyncio.BufferedProtocol):
         self._outbox.flush()
         if self._outbox.is_paused:  # the flush may have added to the unread bytes
             self._note_unread()
-        complete, unfinished = self._requests_bytes, self._frames.held_bytes
-        if complete != self.complete_bytes or unfinished != self.unfinished_bytes:
-            self._report_held(complete, unfinished)
+        if self._dispatcher.client is not self._client:
+            self._note_login()
+        complete, login = self._requests_bytes, self._login
+        if login is not None and login.is_unauthenticated:
+            if not self._closing:
+                login.held(complete + self._frames.held_bytes)
+        else:
+            unfinished = self._frames.claimed_bytes
+            if complete != self.complete_bytes or unfinished != self.unfinished_bytes:
+                self._limits.held(self, complete, unfinished)
         self.control_reading()
 
-    def _report_held(self, complete: int, unfinished: int) -> None:
-        if self._login is not None and self._login.is_unauthenticated and not self._closing:
-            self._login.held(complete + unfinished)
-        else:
-            self._limits.held(self, complete, unfinished)
+    def _note_login(self) -> None:
+        self._client = self._dispatcher.client
+        if self._client.owner != self.user:
+            self.user = self._client.owner
+            if (refusal := self._limits.identified(self)) is not None:
+                self.close(refusal)
 
     def pause_writing(self) -> None:
         self._outbox.is_paused = True
@@ -284,10 +309,11 @@ class Connection(asyncio.BufferedProtocol):
         self._note_unsent(max(self._unsent_bytes, self._unread_bytes, self._outbox.flushed_bytes))
 
     def _note_unsent(self, size: int) -> None:
-        self._limits.unsent(size - self._unsent_bytes)
+        if size != self._unsent_bytes:
+            self._limits.unsent(self, size)
         if size > USUAL_BATCH_BYTES_MAX:
             disconnect = partial(self.abort, "the client does not read a large response, and others wait for memory")
-            self._broker.replica_manager.large_responses.hold(self, size, disconnect)
+            self._broker.replica_manager.large_responses.hold(self, size, disconnect, self.user)
         elif self._unsent_bytes > USUAL_BATCH_BYTES_MAX:
             self._broker.replica_manager.large_responses.release(self)
         self._unsent_bytes = size
@@ -310,6 +336,11 @@ class Connection(asyncio.BufferedProtocol):
             self._unread_bytes = size
             self.active_at = self._now()
         return True
+
+    def idle_since(self) -> float:
+        """When the client last sent or read something."""
+        self.has_unread_responses()
+        return self.active_at
 
     def close(self, reason: str) -> None:
         """Sends the responses that are ready, and closes the connection."""
@@ -387,7 +418,9 @@ class Connection(asyncio.BufferedProtocol):
         login = self._login
         if login is not None and not login.is_permanent:
             blocked = blocked or login.blocks_reading(bool(self._running))
-        if blocked or (self._limits.full and not self._limits.may_read(self)):
+        if self.complete_bytes and not self.unfinished_bytes:  # it is read from again when one of them is done
+            blocked = blocked or self._limits.is_short(self.user)
+        if blocked or self.is_waiting:
             self.pause_reading()
         elif self._paused:
             self._paused = False

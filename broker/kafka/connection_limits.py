@@ -1,8 +1,8 @@
 """Limits on the connections of the Kafka listener: their number, their idle time, and the memory that they take.
 
-Requests hold at most about `queued.max.request.bytes` of memory. Past that limit, the broker stops reading from every
-connection that holds some of it. It makes an exception for one connection at a time, so that some request is completed.
-Responses that clients do not read are counted in `UnsentResponses`.
+A request that takes more than one read gets the memory for its whole size at once, so it can always be completed. If
+its user has no room in `queued.max.request.bytes`, the broker stops reading it until there is. A connection whose user
+has no room can still send small requests. Responses that clients do not read are counted in `UnsentResponses`.
 """
 
 from __future__ import annotations
@@ -16,28 +16,31 @@ from typing import Final, Protocol
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.security.acls import normal_host
 from ...cluster.security.rates import SampledRate
+from ...transport.budget import Budget
+from ..access.unsent_responses import UnsentResponses
 from ..listeners import KafkaConfig
 from ..membership.cut_off import CUT_OFF
-from .outbox import UnsentResponses
 
 logger = logging.getLogger(__name__)
 
 _NO_RATE_LIMIT: Final = 2**31 - 1
 _SWEEP_SECONDS_MAX: Final = 10.0
-_RESUME_FRACTION: Final = 0.75
-"""The broker reads from all connections again once requests hold less than this fraction of the limit."""
-_COMPLETE_REQUESTS_MAX: Final = 2
-"""While complete requests hold more than this many times `queued.max.request.bytes`, no connection is favoured."""
-_FAVOURED_SECONDS_MAX: Final = 10.0
-"""The favoured connection must complete its request within this time, because others wait for it."""
+_SILENT_SECONDS_MAX: Final = 10.0
+_ARRIVAL_SECONDS_MAX: Final = 60.0
+"""Only while others wait for its memory, a request must keep arriving, and be complete within a minute."""
+PAUSED_BYTES_MAX: Final = 256 * 1024 * 1024
+"""For the read buffers of the connections that wait for memory."""
 
 
 class LimitedConnection(Protocol):
     """What the limits need to know of a connection."""
 
     connection_id: int
+    user: str  # see `ClientIdentity.owner`
+    read_ahead_bytes: int  # what it may hold while it is not read from
+    is_waiting: bool  # for the memory of its incomplete request
     active_at: float  # when the client last sent or read something, by the event loop's clock
-    unfinished_bytes: int  # memory of a request that is still arriving, as last reported to `held`
+    unfinished_bytes: int  # the size of a request that is still arriving, as last reported to `held`
     complete_bytes: int  # memory of complete requests, as last reported to `held`
 
     @property
@@ -48,8 +51,7 @@ class LimitedConnection(Protocol):
 
     def is_idle(self) -> bool: ...
 
-    def has_unread_responses(self) -> bool:
-        """True if responses wait for the client to read them."""
+    def idle_since(self) -> float: ...
 
     def drain(self) -> bool:
         """Begins no more requests. True once the requests that have begun are answered."""
@@ -65,7 +67,11 @@ class ConnectionLimits:
         self._loop = asyncio.get_running_loop()
         self.now: Final = self._loop.time
         self.log: Final = BoundedLog(logger)  # for what clients can cause
-        self.full = False  # requests hold too much memory: only the favoured connection may take more
+        self.requests: Final[Budget[LimitedConnection]] = Budget("kafka_requests", 0, close=_abort)
+        self.paused: Final[Budget[LimitedConnection]] = Budget("kafka_paused", PAUSED_BYTES_MAX, close=_abort)
+        self.places: Final[Budget[LimitedConnection]] = Budget(
+            "kafka_connections", 0, factor=9, close=_abort, order=lambda each: each.active_at
+        )
         self.connections: Final[dict[LimitedConnection, str]] = {}  # each with its client's host
         self._per_ip: Counter[str] = Counter()
         self._listener_of: dict[LimitedConnection, str] = {}
@@ -76,19 +82,16 @@ class ConnectionLimits:
         self.reconfigure(config)
         self._all_closed = asyncio.Event()
         self._unsent_responses = UnsentResponses()
-        self._held_bytes = 0
-        self._complete_bytes = 0  # the part held by complete requests
-        self._unfinished: dict[LimitedConnection, None] = {}  # with an incomplete request, the oldest first
-        self._favoured: LimitedConnection | None = None  # the one that may finish its request while `full`
-        self._favoured_at = 0.0
+        self._arriving: dict[LimitedConnection, float] = {}  # since when their incomplete requests have memory
+        self._waiting: dict[str, dict[LimitedConnection, None]] = {}  # for that memory, by user, the oldest first
         self._sweep: asyncio.TimerHandle | None = None
-        self._relief: asyncio.Handle | None = None
         self._is_stopped = False
         self.is_cut_off: Callable[[], bool] = lambda: False
 
     def reconfigure(self, config: KafkaConfig) -> None:
         """Takes new limits for new connections. As in Kafka, those that are open stay."""
         self._config = config
+        self.requests.limit, self.places.limit = config.queued_request_bytes_max, config.connections_max
         self._listeners_max = {each.name: each.connections_max for each in config.listeners}
         rates = {"": config.connection_rate_max} | {each.name: each.connection_rate_max for each in config.listeners}
         self._rates_max = {name: rate for name, rate in rates.items() if rate < _NO_RATE_LIMIT}
@@ -123,6 +126,13 @@ class ConnectionLimits:
             return f"max.connections of the listener {listener} is {self._listeners_max[listener]}"
         return self.refusal(host)
 
+    def identified(self, connection: LimitedConnection) -> str | None:
+        """Counts a connection for its user, again after a login. Returns the reason to close it, or None."""
+        self.places.release(connection)
+        if self.places.take(connection, connection.user, 1):
+            return None
+        return f"{connection.user} has its share of max.connections, which is {self._config.connections_max}"
+
     def refusal(self, host: str, more: int = 0) -> str | None:
         """The reason to close a connection from this host. `more` are on their way, and `opened` does not know them."""
         if self._is_stopped:
@@ -156,69 +166,69 @@ class ConnectionLimits:
             del self._per_ip[host]
         if not self.connections:
             self._all_closed.set()
+        self.places.release(connection)
         self.held(connection, 0, 0)
 
     # --- memory of responses ---------------------------------------------------------------------------------
 
-    def unsent(self, change: int) -> None:
-        """Adds `change` to the number of response bytes that wait for clients to read them."""
-        if not change:
-            return
-        unsent = self._unsent_responses
-        unsent.bytes += change
-        if unsent.is_over and self._relief is None:
-            self._relief = self._loop.call_soon(
-                self._close_slow_readers
-            )  # not now: the caller is in the middle of writing
-
-    def _close_slow_readers(self) -> None:
-        """Frees memory held by unread responses: disconnects the clients that have read nothing for longest."""
-        self._relief = None
-        slow_readers = [connection for connection in self.connections if connection.has_unread_responses()]
-        for connection in sorted(slow_readers, key=lambda each: each.active_at):
-            if self._unsent_responses.bytes_left:
-                break
-            connection.abort("the client does not read its responses, and memory for them is running out")
+    def unsent(self, connection: LimitedConnection, size: int) -> None:
+        """Records how many bytes of responses wait for the client to read them."""
+        self._unsent_responses.set(connection, connection.user, size)
+        self._unsent_responses.shed_soon()
 
     # --- memory of requests ----------------------------------------------------------------------------------
 
+    def is_short(self, user: str) -> bool:
+        """True if the user may only send small requests now."""
+        return self.requests.total > 0 and (user in self._waiting or self.requests.room(user) <= 0)
+
     def held(self, connection: LimitedConnection, complete_bytes: int, unfinished_bytes: int) -> None:
-        """Records how much a connection now holds in complete requests, and in the one that is still arriving."""
-        self._complete_bytes += complete_bytes - connection.complete_bytes
-        self._held_bytes += complete_bytes - connection.complete_bytes + unfinished_bytes - connection.unfinished_bytes
+        """Records how much a connection now holds in complete requests, and needs for the one that is arriving."""
+        is_new = unfinished_bytes != connection.unfinished_bytes
         connection.complete_bytes, connection.unfinished_bytes = complete_bytes, unfinished_bytes
-        if unfinished_bytes:
-            self._unfinished[connection] = None
-        else:
-            self._unfinished.pop(connection, None)
-        limit = self._config.queued_request_bytes_max
-        if not self.full:
-            if self._held_bytes > limit:
-                logger.warning("kafka_requests_full bytes=%d queued.max.request.bytes=%d", self._held_bytes, limit)
-                self.full = True
-                self._favour_one()
-                for each in tuple(self._unfinished):
-                    each.control_reading()
-        elif self._held_bytes <= limit * _RESUME_FRACTION:
-            self.full = False
-            self._favoured = None
-            for each in tuple(self.connections):
-                each.control_reading()
-        elif self._favoured not in self._unfinished:
-            self._favour_one()
+        if is_new:
+            self._arriving.pop(connection, None)
+            self._stop_waiting(connection)
+        size = complete_bytes + (unfinished_bytes if connection in self._arriving else 0)
+        self.requests.set(connection, connection.user, size)
+        if is_new and unfinished_bytes and not self._admit(connection):
+            self._wait(connection)
+        for user in tuple(self._waiting):
+            while user in self._waiting and self._admit(first := next(iter(self._waiting[user]))):
+                self._stop_waiting(first)
+                first.control_reading()
 
-    def may_read(self, connection: LimitedConnection) -> bool:
-        """Whether to read from this connection while `full`. One that holds no memory may send a small request."""
-        return connection is self._favoured or not (connection.complete_bytes or connection.unfinished_bytes)
+    def _admit(self, connection: LimitedConnection) -> bool:
+        # A request may be larger than the whole limit. It is then served alone.
+        if self.requests.total and not self.requests.admits(connection.user, connection.unfinished_bytes):
+            return False
+        self.requests.add(connection, connection.user, connection.unfinished_bytes)
+        self._arriving[connection] = self.now()
+        return True
 
-    def _favour_one(self) -> None:
-        """Lets one connection finish its request: unfinished requests could otherwise hold all memory forever."""
-        self._favoured = None
-        if self._complete_bytes <= _COMPLETE_REQUESTS_MAX * self._config.queued_request_bytes_max:
-            self._favoured = next(iter(self._unfinished), None)
-        if self._favoured is not None:
-            self._favoured_at = self.now()
-            self._favoured.control_reading()
+    def _wait(self, connection: LimitedConnection) -> None:
+        connection.is_waiting = True
+        self._waiting.setdefault(connection.user, {})[connection] = None
+        self.requests.report("paused", connection.user)
+        if not self.paused.take(connection, connection.user, connection.read_ahead_bytes):
+            self._loop.call_soon(connection.abort, "too many connections of its user wait for memory")
+
+    def _stop_waiting(self, connection: LimitedConnection) -> None:
+        if connection.is_waiting:
+            connection.is_waiting = False
+            self.paused.release(connection)
+            del self._waiting[connection.user][connection]
+            if not self._waiting[connection.user]:
+                del self._waiting[connection.user]
+
+    def _close_stalled(self) -> None:
+        """Closes connections whose requests do not arrive, unless their user holds less than all those who wait."""
+        now, least = self.now(), min(map(self.requests.held_by, self._waiting))
+        for each, since in tuple(self._arriving.items()):
+            is_stalled = now - max(since, each.active_at) > _SILENT_SECONDS_MAX or now - since > _ARRIVAL_SECONDS_MAX
+            is_in_the_way = each.user in self._waiting or self.requests.held_by(each.user) >= least
+            if is_stalled and is_in_the_way and self.requests.amount_of(each):
+                self.requests.close(each)
 
     # --- idle connections ------------------------------------------------------------------------------------
 
@@ -232,6 +242,10 @@ class ConnectionLimits:
             # `active_at` is checked twice, because `is_idle` updates it if the client has read something.
             if connection.active_at < idle_since and connection.is_idle() and connection.active_at < idle_since:
                 connection.abort("it was idle for connections.max.idle.ms")
-        if self._favoured is not None and self._favoured_at < self.now() - _FAVOURED_SECONDS_MAX:
-            self._favoured.abort("its request takes too long to arrive, and memory for requests is running out")
+        if self._waiting:
+            self._close_stalled()
         self._schedule_sweep()
+
+
+def _abort(connection: LimitedConnection, reason: str) -> None:
+    connection.abort(reason)

@@ -15,6 +15,7 @@ from ...cluster.process.system_clock import SystemClock
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId
 from ..access.client_warnings import ClientWarnings
 from ..access.shares import ClientShares
+from ..access.unsent_responses import UnsentResponses
 from ..access.view import ClientView
 from ..config import BrokerConfig
 from ..coordination.client_connection import ClientConnection
@@ -31,7 +32,6 @@ from .handlers.shared.fetch_session import FetchSessions
 from .handlers.shared.metadata_encoding import TopicDescriptions
 from .handlers.shared.share_sessions import ShareSessions
 from .new_topics import NewTopics
-from .outbox import UnsentResponses
 from .stalled_producers import StalledProducers
 
 if TYPE_CHECKING:

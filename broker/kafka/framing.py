@@ -17,6 +17,7 @@ SHARED_BUFFER_BYTES: Final = 256 * 1024
 _LENGTH: Final = struct.Struct(">i")
 _FIRST_BYTES: Final = 4096
 _GROWTH: Final = 4
+_SMALL_BYTES_MAX: Final = _GROWTH * _FIRST_BYTES
 
 
 class FrameReader:
@@ -44,6 +45,12 @@ class FrameReader:
     def held_bytes(self) -> int:
         """The memory that an incomplete request takes."""
         return 0 if self._frame is None else len(self._frame)
+
+    @property
+    def claimed_bytes(self) -> int:
+        """The size of an incomplete request. 0 if it is small, or if so little of it has arrived that its buffer is."""
+        is_large = self._frame is not None and self._size > _SMALL_BYTES_MAX and self._filled >= _FIRST_BYTES
+        return self._size if is_large else 0
 
     def buffer(self) -> memoryview:
         """The buffer for the next bytes."""

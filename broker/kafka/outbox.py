@@ -1,4 +1,4 @@
-"""Outgoing responses: each connection writes several together, and unread ones are counted over all connections."""
+"""Outgoing responses: each connection writes several together."""
 
 from __future__ import annotations
 
@@ -17,9 +17,6 @@ _JOINED_BYTES_MAX: Final = 16 * 1024
 _ENCRYPTED_BYTES_MAX: Final = 256 * 1024
 """A transport with TLS gets this much at a time. It encrypts all that it gets at once, into a buffer that never
 shrinks, and does not count what it has passed on to the socket's transport."""
-
-UNSENT_BYTES_MAX: Final = 256 * 1024 * 1024
-_SHARES: Final = 8
 
 _HEADER: Final = struct.Struct(">ii")
 _TAGGED_HEADER: Final = struct.Struct(">iib")
@@ -118,35 +115,3 @@ class Outbox:
             room -= len(piece)
         self._backlog_bytes -= _ENCRYPTED_BYTES_MAX - room
         return pieces
-
-
-class UnsentResponses:
-    """Counts the responses that wait for clients to read them, over all connections of the listener.
-
-    The more bytes wait, the fewer records a fetch returns; past the limit it returns at most one batch. If even these
-    batches add up to the limit once more, the listener disconnects some of the clients that do not read.
-    """
-
-    __slots__ = ("_bytes_max", "bytes")
-
-    def __init__(self, bytes_max: int = UNSENT_BYTES_MAX) -> None:
-        self._bytes_max = bytes_max
-        self.bytes = 0
-
-    @property
-    def bytes_left(self) -> int:
-        """How many more bytes may wait; never below 0."""
-        return max(0, self._bytes_max - self.bytes)
-
-    @property
-    def bytes_for_one(self) -> int:
-        """How many bytes of records the next response may carry.
-
-        This is a fraction of what is left, so that clients that read are served well while about twenty others do not.
-        """
-        return self.bytes_left // _SHARES
-
-    @property
-    def is_over(self) -> bool:
-        """True if more is waiting than clients are likely to read."""
-        return self.bytes > 2 * self._bytes_max

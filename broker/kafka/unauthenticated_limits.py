@@ -1,6 +1,6 @@
 """Limits for connections that have not logged in yet, so that they cannot starve those that have.
 
-They get little time and little memory. When the memory runs out, the connections that hold the most are closed. The
+They get little time and little memory. When an address exceeds its share, its largest connections are closed. The
 requests of an honest login are small, so honest clients do not notice.
 
 An address has a limited number of places. Its further connections wait for one, in the order of their arrival: behind a
@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from ...cluster.process.open_files import waiting_logins_max
+from ...transport.budget import Budget
 
 BYTES_MAX: Final = 32 * 1024 * 1024
 """For the requests of all unauthenticated connections of a listener together."""
@@ -43,7 +44,6 @@ class UnauthenticatedConnection(Protocol):
 class _Entry:
     host: str
     since: float  # when its time for the login begins, at the earliest
-    held_bytes: int = 0
     on_place: Callable[[], None] | None = None  # None: it has a place
 
 
@@ -54,13 +54,12 @@ class UnauthenticatedLimits:
         self._loop = asyncio.get_running_loop()
         self._per_ip_max = per_ip_max
         self._seconds_max = seconds_max
-        self._bytes_max = bytes_max
+        self.memory: Final = Budget("kafka_logins", bytes_max, factor=3, close=self._close)
         self._entries: dict[UnauthenticatedConnection, _Entry] = {}
         self._per_ip: Counter[str] = Counter()  # those that have a place
         self._queues: dict[str, OrderedDict[UnauthenticatedConnection, _Entry]] = {}  # the others, by address
         self._queued = 0
         self._queued_max = waiting_logins_max() or math.inf
-        self._held_bytes = 0
         self._waiting: deque[Callable[[], None]] = deque()
         self._waiting_first: deque[Callable[[], None]] = deque()
         # These are by perf_counter. uvloop's clock counts whole milliseconds, and a request takes a tenth of one.
@@ -102,7 +101,7 @@ class UnauthenticatedLimits:
         entry = self._entries.pop(connection, None)
         if entry is None:
             return
-        self._held_bytes -= entry.held_bytes
+        self.memory.release(connection)
         if entry.on_place is not None:
             self._dequeue(entry.host, connection)
         elif entry.host in self._queues:
@@ -162,18 +161,13 @@ class UnauthenticatedLimits:
 
     def held(self, connection: UnauthenticatedConnection, size: int) -> None:
         """Records how much memory the requests of one connection take now."""
-        entry = self._entries[connection]
-        self._held_bytes += size - entry.held_bytes
-        entry.held_bytes = size
-        if self._held_bytes > self._bytes_max:
-            self._loop.call_soon(self._free_memory)  # not now: the caller is in the middle of reading
+        self.memory.set(connection, self._entries[connection].host, size)
+        if self.memory.is_exceeded:
+            self._loop.call_soon(self.memory.shed)  # not now: the caller is in the middle of reading
 
-    def _free_memory(self) -> None:
-        for connection, _ in sorted(self._entries.items(), key=lambda each: -each[1].held_bytes):
-            if self._held_bytes <= self._bytes_max:
-                break
-            self.left(connection)
-            connection.abort("it has not logged in, and the memory for such clients is used up")
+    def _close(self, connection: UnauthenticatedConnection, reason: str) -> None:
+        self.left(connection)
+        connection.abort(reason)
 
     def _close_late(self) -> None:
         self._sweep = None

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence, Sized
-from typing import Final
+from typing import Any, Final
 
+from ...cluster.process.monitoring.budget_metrics import budget_families
 from ...cluster.process.monitoring.metrics import Family, Histogram, Kind, Sample, counter, gauge, label
 from ...cluster.process.monitoring.problem_metrics import problem_families
 from ...proto.client_warnings.catalog import IN_BROKERS
 from ...proto.identifiers import Offset, TopicPartition
 from ...proto.problems_pb2 import ProblemKind
+from ...transport.budget import Budget
 from ..access.client_warnings import ClientWarnings
 from ..groups.coordinator import GroupCoordinator
 from ..log.disk_gauge import DiskGauge
@@ -52,6 +54,7 @@ class BrokerMetrics:
         connections: Callable[[], Mapping[str, int]],
         remote_offsets: RemoteOffsets,
         client_warnings: ClientWarnings,
+        budgets: Sequence[Budget[Any]],
         per_partition: bool,
         security: Callable[[], Iterator[Family]],
     ) -> None:
@@ -68,6 +71,7 @@ class BrokerMetrics:
         self._connections = connections
         self._remote_offsets = remote_offsets
         self._client_warnings = client_warnings
+        self._budgets = budgets
         self._per_partition = per_partition
         self._security = security
         self._queues = QueueMetrics(groups)
@@ -123,6 +127,7 @@ class BrokerMetrics:
         )
         yield from share_families(self._share_manager)
         yield from self._requests()
+        yield from budget_families(self._budgets)
         yield from self._security()
         if self._per_partition:
             yield from partition_families(self._partitions)

@@ -112,21 +112,23 @@ class Reader:
         # A sole member of the ISR needs no confirmation, but an unclean election may have replaced it.
         return await leader.still_leads(self._in_touch) and (bool(leader.state.possible_successors) or self._in_touch())
 
-    def read(self, fetch: Fetch) -> list[FetchOutcome]:
-        """Reads what is available now: at least one batch, if there is any."""
+    def read(self, fetch: Fetch, user: str = "") -> list[FetchOutcome]:
+        """Reads what is available now: at least one batch, if there is any. A large one must fit `user`'s share."""
         left_bytes = fetch.max_bytes
         nothing_yet = True
         outcomes = []
         partitions, first = fetch.partitions, fetch.first
         for request in (*partitions[first:], *partitions[:first]) if first else partitions:
-            outcome = self._read_one(fetch, request, left_bytes, nothing_yet)
+            outcome = self._read_one(fetch, request, left_bytes, nothing_yet, user)
             outcomes.append(outcome)
             if outcome.records:
                 nothing_yet = False
                 left_bytes -= len(outcome.records)
         return outcomes[-first:] + outcomes[:-first] if first else outcomes
 
-    def _read_one(self, fetch: Fetch, request: PartitionFetch, left_bytes: int, nothing_yet: bool) -> FetchOutcome:
+    def _read_one(
+        self, fetch: Fetch, request: PartitionFetch, left_bytes: int, nothing_yet: bool, user: str
+    ) -> FetchOutcome:
         found = self._readable(fetch, request)
         if isinstance(found, ErrorCode):
             return FetchOutcome(found, found.message)
@@ -199,7 +201,7 @@ class Reader:
                 max_bytes=max(max_bytes, 0),
                 end_offset=end_offset,
                 min_one_batch=nothing_yet,
-                large_bytes_max=self._large_responses.free_bytes,
+                large_bytes_max=self._large_responses.free_for(user),
             )
             if fetch.read_committed:
                 if partition.log.damage.any:
@@ -208,7 +210,7 @@ class Reader:
             elif partition.log.aborted:
                 fetch.beside_aborted.append(request.topic)
         except LargeBatchError:
-            self._large_responses.make_room()
+            self._large_responses.make_room(user)
             aborted = () if fetch.read_committed else None
             outcome = _fetch_outcome(partition, high_watermark, last_stable_offset, aborted_transactions=aborted)
             return outcome.replace(lacks_memory=True)

@@ -1,8 +1,9 @@
 """The memory for responses with large batches, which both listeners share.
 
 A fetch returns at least one batch, so a hundred consumers of a topic with records of 100 MiB would take 10 GiB. Instead
-a large batch is read only if it fits into what is free. Otherwise its fetch waits as if there were no records yet. A
-client that leaves its response unread must not keep the others waiting forever, so it is then disconnected. Pure.
+a large batch is read only if it fits into its user's share. Otherwise its fetch waits as if there were no records
+yet. A client that leaves its response unread must not keep the others waiting forever, so it is then disconnected.
+Pure.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import Final, NamedTuple
 
 from ...cluster.clock import Clock
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
+from ...transport.budget import Budget
 from .purgatory import WaitingFetch
 
 BYTES_MAX: Final = 2 * RECORD_BATCH_BYTES_MAX
@@ -20,7 +22,6 @@ UNREAD_MS_MAX: Final = 30_000
 
 
 class _Response(NamedTuple):
-    size_bytes: int
     since_ms: int
     disconnect: Callable[[], None]
 
@@ -31,28 +32,37 @@ class LargeResponses:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._unread: dict[Hashable, _Response] = {}
-        self.free_bytes = BYTES_MAX
+        self.budget: Final = Budget[Hashable]("large_responses", BYTES_MAX, factor=3)
         # For responses that a leader is being asked for. It stops no read of a log: that leader may be this broker.
         self.reserved_bytes = 0
         self.waiting: Final[dict[WaitingFetch, None]] = {}  # for memory, the oldest first
 
-    def hold(self, key: Hashable, size_bytes: int, disconnect: Callable[[], None]) -> None:
+    @property
+    def free_bytes(self) -> int:
+        return self.budget.limit - self.budget.total
+
+    def free_for(self, user: str) -> int:
+        """The size of the largest batch that the user may read now."""
+        return self.budget.room(user) if self.budget.held_by(user) else self.free_bytes
+
+    def hold(self, key: Hashable, size_bytes: int, disconnect: Callable[[], None], user: str = "") -> None:
         """Counts the memory of a response until `release`. Another call with this key changes its size."""
-        before = self._unread.get(key, _Response(0, self._clock.monotonic_ms(), disconnect))
-        self._unread[key] = before._replace(size_bytes=size_bytes)
-        self.free_bytes -= size_bytes - before.size_bytes
+        self._unread.setdefault(key, _Response(self._clock.monotonic_ms(), disconnect))
+        self.budget.set(key, user, size_bytes)
 
     def release(self, key: Hashable) -> None:
         """The client has read the response, or is gone. The waiting fetches read again, in order."""
         response = self._unread.pop(key, None)
         if response is not None:
-            self.free_bytes += response.size_bytes
+            self.budget.release(key)
             for fetch in tuple(self.waiting):
                 fetch.finish()
 
-    def make_room(self) -> None:
-        """A batch did not fit. Disconnects the clients whose responses have been unread for too long."""
+    def make_room(self, user: str = "") -> None:
+        """A batch of the user did not fit. Disconnects the clients whose responses have been unread for too long."""
+        self.budget.report("paused", user)
         now_ms = self._clock.monotonic_ms()
         for response in tuple(self._unread.values()):
             if now_ms - response.since_ms > UNREAD_MS_MAX:
+                self.budget.actions["closed"] += 1  # the connection logs it
                 response.disconnect()

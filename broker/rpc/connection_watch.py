@@ -1,8 +1,13 @@
-"""Limits the connections at the gRPC port for each address, and closes those whose clients do not log in.
+"""Limits the connections at the gRPC port and the requests that are arriving there, and closes connections whose
+clients do not log in.
 
 gRPC accepts connections in its own threads, limits only their total number, and has no way to close one. So this looks
 through the open files of the process, about once a second, and shuts down the sockets that must go. gRPC then sees a
 client that has left.
+
+gRPC also tells nothing about a request until it is complete. But the kernel counts the bytes that each socket has
+received, and `memory_guard.py` those that have come out of gRPC. The difference is what gRPC holds. That can only
+matter if the process has taken more memory, so then it looks at once.
 """
 
 from __future__ import annotations
@@ -11,19 +16,25 @@ import asyncio
 import errno
 import logging
 import os
+import resource
 import socket
 import stat
+import struct
+import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from ...cluster.process.bounded_log import BoundedLog
+from ...cluster.process.open_files import grpc_connections_max
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import normal_host
+from ...transport.budget import Budget
 from ...transport.local_sockets import open_descriptors
 from ..listeners import GrpcLimits
+from .client_memory import REQUEST_BYTES_MAX, GrpcConnection, GrpcMemory
 from .peer import peer_address
 
 logger = logging.getLogger(__name__)
@@ -31,6 +42,14 @@ logger = logging.getLogger(__name__)
 LOOK_SECONDS: Final = 1.0
 _PAUSE_FACTOR: Final = 100
 """With many open files, it looks less often, so that it takes at most a hundredth of the processor's time."""
+CONNECTIONS_MAX: Final = 20_000
+_CHECK_SECONDS: Final = 0.1
+_CHECK_SECONDS_PER_FILE: Final = 50e-6
+"""Between two checks whether a look is urgent."""
+_GROWTH_BYTES: Final = 16 * 1024 * 1024
+_PING_BYTES_PER_SECOND: Final = 32
+_RECEIVED_BYTES: Final = (0x106, struct.Struct("88xQ")) if sys.platform == "darwin" else (11, struct.Struct("128xQ"))
+"""The socket options TCP_CONNECTION_INFO and TCP_INFO, with the place of the counter in them."""
 _ANY_HOST: Final = ("0.0.0.0", "::")
 
 Address = tuple[str, int]
@@ -38,75 +57,76 @@ SocketId = int | tuple[Address, Address]
 """Tells a socket from later ones with the same descriptor."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Connection:
     descriptor: int
     peer: Address
     since_s: float
     is_unauthenticated: bool
+    received_bytes: int = 0
+    refusal: str = ""  # why it must be closed
 
 
 class ConnectionWatch:
     """For the gRPC port of one broker. Lives on one event loop."""
 
-    def __init__(self, limits: GrpcLimits, *, has_logins: bool) -> None:
+    def __init__(self, limits: GrpcLimits, memory: GrpcMemory, *, has_logins: bool) -> None:
+        self._memory = memory
         self._limits = limits
         self._has_logins = has_logins
         self._log = BoundedLog(logger)
         self._sockets: dict[SocketId, _Connection | None] = {}  # oldest first; None: it is not of this port
         self._welcome: set[str] = set()  # peers with a login since the last look
-        self._expelled: set[str] = set()  # peers, until the next look
         self._why_all_expelled = ""  # until the next look
-        self._reconfigured = asyncio.Event()
+        self._file_count = 0
+        self._looked_s = 0.0
+        self.arriving: Final = Budget("grpc_arriving", REQUEST_BYTES_MAX, close=_refuse)
+        connections_max = min(grpc_connections_max() or CONNECTIONS_MAX, CONNECTIONS_MAX)
+        self.places: Final = Budget(
+            "grpc_connections", connections_max, factor=9, close=_refuse, order=lambda each: -each.since_s
+        )
         self._address: Address | None = None  # of the listener, once it runs
 
     @property
     def is_needed(self) -> bool:
-        """False while there is nothing to look for."""
+        """True if it must look regularly."""
         limits = self._limits
-        return (
-            self._has_logins
-            or limits.connections_per_ip_max is not None
-            or bool(limits.per_ip_overrides or self._expelled or self._why_all_expelled)
-        )
+        return self._has_logins or limits.connections_per_ip_max is not None or bool(limits.per_ip_overrides)
 
     def reconfigure(self, limits: GrpcLimits) -> None:
         """Takes new limits. They also count for connections that are open."""
         self._limits = limits
-        self._reconfigured.set()
 
     def logged_in(self, peer: str) -> None:
         """A call with a valid login has come from this peer, as gRPC names it. Its connection may stay."""
         self._welcome.add(peer)
 
-    def expel(self, peer: str) -> None:
-        """Closes the connection of a peer at the next look: it holds on to a call after the end of its login, or to a
-        large response.
-        """
-        self._expelled.add(peer)
-        self._reconfigured.set()
-
     def expel_all(self, reason: str) -> None:
         """Closes all connections at the next look."""
         self._why_all_expelled = reason
-        self._reconfigured.set()
 
     async def run(self, host: str, port: int) -> None:
         """Watches the listener with this address until it is cancelled."""
         self._address = host, port
-        await self._wait_until_needed()
-        listener = await local_addresses(host, port)
+        listener: frozenset[Address] = frozenset()
         now_s = asyncio.get_running_loop().time
-        pause_s = LOOK_SECONDS
+        due_s, usage = now_s() + LOOK_SECONDS, _memory_usage()
         while True:
-            await asyncio.sleep(pause_s)
-            await self._wait_until_needed()
-            began_s = now_s()
+            await asyncio.sleep(_CHECK_SECONDS + _CHECK_SECONDS_PER_FILE * self._file_count)
+            is_urgent = self._memory.expelled or self._why_all_expelled or self._has_grown(usage)
+            if not (is_urgent or (self.is_needed and now_s() >= due_s)):
+                continue
+            listener = listener or await local_addresses(host, port)
+            began_s, usage = now_s(), _memory_usage()
             try:
                 await self.look(listener, began_s)
             except OSError as error:  # it needs a file descriptor, too
                 self._log.info("grpc_connections_not_seen error=%s", error)
             pause_s = min(max(LOOK_SECONDS, _PAUSE_FACTOR * (now_s() - began_s)), self._limits.login_seconds_max)
+            due_s = now_s() + pause_s
+
+    def _has_grown(self, before: tuple[int, int]) -> bool:
+        return any(now - then >= _GROWTH_BYTES for now, then in zip(_memory_usage(), before, strict=True))
 
     async def open_peers(self) -> set[Address]:
         """The addresses of all who are connected now. :raises OSError: no file descriptor is left for the search"""
@@ -121,30 +141,55 @@ class ConnectionWatch:
             await time_slice.pause()
         return peers
 
-    async def _wait_until_needed(self) -> None:
-        while not self.is_needed:
-            self._reconfigured.clear()
-            await self._reconfigured.wait()
-
     async def look(self, listener: frozenset[Address], now_s: float) -> None:
         """Closes the listener's connections that are too many, or too late. `now_s` is the event loop's time."""
         # A client that logs in during the search may have a connection that the search misses: it counts next time.
         earlier, self._welcome = self._welcome, set()
+        known, expelled = tuple(self._memory.connections.values()), dict(self._memory.expelled)
         try:
             await self._find_sockets(listener, now_s)
         except OSError:
             self._welcome |= earlier
             raise
         welcome = {_normal(peer_address(peer)) for peer in earlier | self._welcome}
-        expelled, self._expelled = {_normal(peer_address(peer)) for peer in self._expelled}, set()
-        for socket_id, connection, reason in self._unwanted(welcome, expelled, now_s):
+        self._forget(known, expelled)
+        self._count(now_s)
+        reasons = {_normal(peer_address(peer)): reason for peer, reason in expelled.items()}
+        for socket_id, connection, reason in self._unwanted(welcome, reasons, now_s):
             self._log.info("grpc_connection_closed peer=%s:%d reason=%s", *connection.peer, reason)
             _shut_down(connection.descriptor, socket_id)
         self._why_all_expelled = ""
 
+    def _forget(self, known: Iterable[GrpcConnection], expelled: Iterable[str]) -> None:
+        """Forgets the connections that have ended. `known` and `expelled` are from before the search."""
+        memory, open_now = self._memory, {each.peer for each in self._sockets.values() if each is not None}
+        for each in known:
+            if each.address not in open_now and not memory.calls.amount_of(each):
+                memory.connections.pop(each.peer, None)
+        for peer in expelled:
+            del memory.expelled[peer]
+            memory.connections.pop(peer, None)
+
+    def _count(self, now_s: float) -> None:
+        """Counts each connection and what gRPC holds of its requests, and marks those that must go."""
+        callers = {each.address: each for each in self._memory.connections.values()}
+        ping_bytes, self._looked_s = int(_PING_BYTES_PER_SECOND * (now_s - self._looked_s)), now_s
+        for socket_id, each in self._sockets.items():
+            if each is not None and not each.refusal:
+                before, each.received_bytes = each.received_bytes, _received_bytes(each, socket_id)
+                user, change = each.peer[0], each.received_bytes - before - (ping_bytes if before else 0)
+                if (caller := callers.get(each.peer)) is not None:
+                    user, change, caller.explained_bytes = caller.user, change - caller.explained_bytes, 0
+                self.arriving.add(each, user, change)
+                self.places.set(each, user, 1)
+        self.arriving.shed()
+        self.places.shed()
+
     async def _find_sockets(self, listener: frozenset[Address], now_s: float) -> None:
         time_slice, open_now = TimeSlice(), set()
-        for descriptor in await asyncio.to_thread(open_descriptors):
+        descriptors = await asyncio.to_thread(open_descriptors)
+        self._file_count = len(descriptors)
+        for descriptor in descriptors:
             with suppress(OSError):  # it has been closed since
                 if (socket_id := _socket_id(descriptor)) is not None:
                     if socket_id not in self._sockets:
@@ -153,10 +198,13 @@ class ConnectionWatch:
                         self._sockets[socket_id] = found
                     open_now.add(socket_id)
             await time_slice.pause()
-        self._sockets = {socket_id: each for socket_id, each in self._sockets.items() if socket_id in open_now}
+        for socket_id in self._sockets.keys() - open_now:
+            if (closed := self._sockets.pop(socket_id)) is not None:
+                self.arriving.release(closed)
+                self.places.release(closed)
 
     def _unwanted(
-        self, welcome: set[Address], expelled: set[Address], now_s: float
+        self, welcome: set[Address], expelled: dict[Address, str], now_s: float
     ) -> Iterator[tuple[SocketId, _Connection, str]]:
         """Over a limit the oldest connections stay, but of unauthenticated ones the newest: they may be logging in."""
         limits = self._limits
@@ -170,8 +218,8 @@ class ConnectionWatch:
             per_ip_max = limits.per_ip_overrides.get(host, limits.connections_per_ip_max)
             if self._why_all_expelled:
                 reason = self._why_all_expelled
-            elif each.peer in expelled:
-                reason = "it keeps calls open although their login has ended, or does not read a large response"
+            elif each.refusal or each.peer in expelled:
+                reason = each.refusal or expelled[each.peer]
             elif each.is_unauthenticated and now_s - each.since_s >= limits.login_seconds_max:
                 reason = f"it has not logged in within {limits.login_seconds_max:g} s"
             elif each.is_unauthenticated and unauthenticated[host] > limits.unauthenticated_per_ip_max:
@@ -193,6 +241,24 @@ async def local_addresses(host: str, port: int) -> frozenset[Address]:
         return frozenset({(_ANY_HOST[0], port)})
     hosts = {str(each[4][0]) for each in found} | ({"127.0.0.1", "::1"} if host == "localhost" else set())
     return frozenset(_normal((each, port)) for each in hosts)
+
+
+def _refuse(connection: _Connection, reason: str) -> None:
+    connection.refusal = reason
+
+
+def _memory_usage() -> tuple[int, int]:
+    """Two cheap signs of growth, in bytes: the peak, and all pages that were ever touched, which misses huge pages."""
+    usage = resource.getrusage(resource.RUSAGE_SELF)
+    return usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024), usage.ru_minflt * resource.getpagesize()
+
+
+def _received_bytes(connection: _Connection, socket_id: SocketId) -> int:
+    """All that the socket has received. The last known number if it is gone, or if the kernel does not tell."""
+    option, layout = _RECEIVED_BYTES
+    with suppress(OSError, struct.error), _copy(connection.descriptor, socket_id) as each:
+        return int(layout.unpack(each.getsockopt(socket.IPPROTO_TCP, option, layout.size))[0])
+    return connection.received_bytes
 
 
 def _normal(address: Address) -> Address:

@@ -89,6 +89,7 @@ def _stream(behaviour: Callable[..., Any], parse: _Parse) -> Callable[..., Async
         async with read(requests) as arriving:
             async for data in arriving:
                 yield parse(data, context)
+                del data  # an idle stream must not keep it
 
     async def guarded(requests: AsyncIterator[bytes], context: Context) -> AsyncIterator[Any]:
         async with aclosing(behaviour(parsed(requests, context), context)) as responses:

@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Final
+from weakref import WeakValueDictionary
 
 from ...proto.broker_pb2 import ProduceRequest
 from ...proto.errors import InvalidRequestError, RequestTimedOutError
 from ...proto.records.batch import HEADER_SIZE, parse_header
 
-AT_ONCE_MAX: Final = 2
+AT_ONCE_MAX: Final = 3
+AT_ONCE_PER_USER_MAX: Final = 2
 ARRIVAL_SECONDS_MAX: Final = 60.0
 """All pieces of a batch must arrive within this time once it has its memory, because others may wait for that."""
 
@@ -30,6 +32,7 @@ class LargeBatches:
 
     def __init__(self) -> None:
         self._turns = asyncio.Semaphore(AT_ONCE_MAX)
+        self._turns_of: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     async def join(
         self,
@@ -38,6 +41,7 @@ class LargeBatches:
         *,
         takes: Callable[[ProduceRequest, int], bool],
         begin: Callable[[ProduceRequest], Awaitable[None]],
+        user: str = "",
     ) -> None:
         """Reads the pieces that follow `first`, and calls `begin` with the whole request.
 
@@ -54,7 +58,7 @@ class LargeBatches:
                 pass
             await begin(first)
             return
-        async with self._turns:
+        async with self._turns_of.setdefault(user, asyncio.Semaphore(AT_ONCE_PER_USER_MAX)), self._turns:
             await begin(await _joined(first, pieces))
 
 

@@ -1,4 +1,4 @@
-"""An interceptor that refuses gRPC calls without a login, and limits the calls of each user."""
+"""An interceptor that refuses gRPC calls without a login, and limits those of clients that are logging in."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
-from ...transport.channels import CLIENT_CALLS_MAX
+from ...cluster.security.acls import ANONYMOUS
 from ...transport.ended_calls import end_call, read, read_single, unread
 from ...transport.node_identity import HEALTH_CHECK
 from ..security.sasl.exchange import LoginError
@@ -22,10 +22,8 @@ from .errors import Context
 from .logins import GrpcLogins
 from .peer import client_host
 
-CALLS_PER_USER_MAX: Final = CLIENT_CALLS_MAX // 4
-"""Under way at the same time. One user cannot keep the others out."""
 UNAUTHENTICATED_CALLS_MAX: Final = 200
-"""The same for logins and health checks from one address."""
+"""Logins and health checks from one address that are under way at the same time."""
 _RESPONSE_SECONDS_MAX: Final = 30.0
 """How long a stream may go on after its login, to answer what was read before."""
 OVERDUE_SECONDS: Final = _RESPONSE_SECONDS_MAX + 10
@@ -49,12 +47,20 @@ class _Admitted:
 class LoginGuard(grpc.aio.ServerInterceptor):
     """Lets nobody call a method without a login, except for `Login` itself and single health checks."""
 
-    def __init__(self, logins: GrpcLogins, expel: Callable[[str], None] = lambda _: None) -> None:
-        """`expel` closes the connection of a peer: gRPC has no other way to end a call whose response is not taken."""
+    def __init__(
+        self,
+        logins: GrpcLogins,
+        expel: Callable[[str], None] = lambda _: None,
+        identify: Callable[[str, str], None] = lambda *_: None,
+    ) -> None:
+        """`expel` closes the connection of a peer: gRPC has no other way to end a call whose response is not taken.
+        `identify` is told the peer and the principal of each call with a login.
+        """
         self._logins = logins
         self._expel = expel
+        self._identify = identify
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
-        self._calls: Counter[str] = Counter()  # under way, by principal or address
+        self._calls: Counter[str] = Counter()  # under way, by address
         self._admitted: dict[int, _Admitted] = {}  # by the id of the context
         logins.on_extended = self._extend
         self._next_look: asyncio.TimerHandle | None = None
@@ -88,10 +94,11 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         )
         return guarded
 
-    async def _count(self, who: str, calls_max: int, context: Context) -> None:
+    async def _admit_unauthenticated(self, context: Context) -> None:
         """Counts a call until gRPC lets go of it, which is when its client has taken the response. Or ends it."""
-        if self._calls[who] >= calls_max:
-            message = f"{calls_max} calls of {who} are under way already; try again"
+        who = client_host(context)
+        if self._calls[who] >= UNAUTHENTICATED_CALLS_MAX:
+            message = f"{UNAUTHENTICATED_CALLS_MAX} calls of {who} are under way already; try again"
             await end_call(context, grpc.StatusCode.UNAVAILABLE, message)
         self._calls[who] += 1
         # The stubs require a class, but grpc accepts any function.
@@ -102,13 +109,11 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         if not self._calls[who]:
             del self._calls[who]
 
-    async def _admit_unauthenticated(self, context: Context) -> None:
-        await self._count(client_host(context), UNAUTHENTICATED_CALLS_MAX, context)
-
     async def _admit(self, context: Context, *, is_stream: bool) -> _Admitted | None:
-        """Ends the call, or counts it. None: its login has no end."""
+        """Ends the call, or admits it. None: its login has no end."""
         principal, seconds = await self._logins.admit(context, is_stream=is_stream)
-        await self._count(principal, CALLS_PER_USER_MAX, context)
+        if principal != ANONYMOUS:
+            self._identify(context.peer(), principal)
         if seconds is None:
             return None
         loop = asyncio.get_running_loop()
@@ -224,4 +229,5 @@ async def _until_end(call: _Admitted, requests: AsyncIterator[Any]) -> AsyncGene
             if call.has_ended():
                 break
             yield request
+            del request  # an idle stream must not keep it
     raise LoginError(_HAS_ENDED)

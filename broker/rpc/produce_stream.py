@@ -10,14 +10,19 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Final
 
 from ...proto import broker_pb2
-from ...proto.errors import ErrorCode, InvalidRequestError, RequestTimedOutError
+from ...proto.errors import ErrorCode, InvalidRequestError, RequestTimedOutError, ThrottlingQuotaExceededError
 from ...transport.ended_calls import read
 from ..replication.partition_request import ProduceOutcome
 from ..security.sasl.exchange import LoginError
 
 logger = logging.getLogger(__name__)
+
+_SMALL_NAMES_BYTES: Final = 300
+_BYTES_PER_PARTITION: Final = 200
+"""A response repeats the names in its request, and may have an error message for each partition."""
 
 RequestError = tuple[ErrorCode, str]
 Begin = Callable[[broker_pb2.ProduceRequest], None]
@@ -35,15 +40,18 @@ class ProduceStream:
         start: Callable[[broker_pb2.ProduceRequest], Awaitable[Sequence[ProduceOutcome]]],
         response: Callable[[broker_pb2.ProduceRequest, Sequence[ProduceOutcome]], broker_pb2.ProduceResponse],
         in_flight_max: int,
+        count_unsent: Callable[[int], None] = lambda _: None,
     ) -> None:
         """`admit` returns an awaitable that a request must wait for before it starts, or None. `join` reads the rest of
-        an incomplete request, and begins it.
+        an incomplete request, and begins it. `count_unsent` is told how the memory of waiting responses changes.
         """
         self._check = check
         self._admit = admit
         self._join = join
         self._start = start
         self._response = response
+        self._count_unsent = count_unsent
+        self._unsent: list[int] = []  # the estimated sizes of the responses that are not small
         self._slots = asyncio.Semaphore(in_flight_max)
         self._outbox: asyncio.Queue[broker_pb2.ProduceResponse | None] = asyncio.Queue()
         self._pending: set[asyncio.Future[Sequence[ProduceOutcome]]] = set()
@@ -68,7 +76,8 @@ class ProduceStream:
                         await self._join(request, arriving, self._begin)
                     else:
                         self._begin(request)
-        except (InvalidRequestError, RequestTimedOutError) as error:
+                    del request, admission  # an idle stream must not keep them
+        except (InvalidRequestError, RequestTimedOutError, ThrottlingQuotaExceededError) as error:
             self.error = (error.error_code, str(error))
         except LoginError:
             self.login_has_ended = True
@@ -79,6 +88,10 @@ class ProduceStream:
     def _begin(self, request: broker_pb2.ProduceRequest) -> None:
         future = asyncio.ensure_future(self._start(request))
         names = _names_of(request)
+        if (size_bytes := names.ByteSize()) > _SMALL_NAMES_BYTES:
+            size_bytes += _BYTES_PER_PARTITION * len(names.partitions)
+            self._unsent.append(size_bytes)
+            self._count_unsent(size_bytes)
         self._pending.add(future)
         future.add_done_callback(lambda done: self._finish(names, done))
 
@@ -106,6 +119,8 @@ class ProduceStream:
         while (response := await self._outbox.get()) is not None:
             yield response
             self._slots.release()
+            while len(self._unsent) > len(self._pending) + self._outbox.qsize():
+                self._count_unsent(-self._unsent.pop(0))
 
     def end(self) -> None:
         """Ends the stream once the requests read so far are answered, because the broker is stopping.
@@ -119,6 +134,8 @@ class ProduceStream:
         """Cancels all waits, because the client has disconnected. Its appended records stay."""
         for future in list(self._pending):
             future.cancel()
+        while self._unsent:
+            self._count_unsent(-self._unsent.pop())
 
 
 def _names_of(request: broker_pb2.ProduceRequest) -> broker_pb2.ProduceRequest:

@@ -18,7 +18,7 @@ from ...transport.ended_calls import end_call, read
 from ..gateway import reading
 from ..gateway.caller import Caller
 from ..gateway.job_streams import JobStreams
-from ..gateway.publishing import Publication, PublishBudget, check_publish, failure_of
+from ..gateway.publishing import Publication, check_publish, failure_of
 from ..peers.forwarder import Forwarder
 from .errors import Context, abort_with, ending_with
 from .service import BrokerService
@@ -41,7 +41,6 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
         self._jobs = jobs
         self._clock = clock
         self._request_times = request_times
-        self._publishing = PublishBudget()
 
     async def Login(self, request: records_pb2.LoginRequest, context: Context) -> records_pb2.LoginResponse:
         """That of the service Broker, so that clients need no second .proto file."""
@@ -51,12 +50,12 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
         )
 
     async def Publish(self, request: records_pb2.PublishRequest, context: Context) -> records_pb2.PublishResponse:
-        caller, size_bytes = self._caller(context), request.ByteSize()
+        caller = self._caller(context)
         try:
-            with self._timed("publish"), self._publishing.holding(caller.view.client.principal, size_bytes):
+            with self._timed("publish"):
                 check_publish(caller, request)
                 if (throttle := caller.view.throttle) is not None:
-                    await while_logged_in(throttle.before_produce(caller.peer, size_bytes), caller.check_login)
+                    await while_logged_in(throttle.before_produce(caller.peer, request.ByteSize()), caller.check_login)
                     check_publish(caller, request)  # the client may have lost the right during the wait
                 response = await Publication(self._forwarder, caller, request, self._clock.wall_ms()).publish()
         except KafkaError as error:
@@ -110,7 +109,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
     def _caller(self, context: Context) -> Caller:
         parts, peer = self._broker.parts, context.peer()
         check_login = (lambda: None) if parts.logins is None else parts.logins.checker(context)
-        return Caller(parts.seen_by(context), peer, self._broker.memory_of(peer), check_login)
+        return Caller(parts.seen_by(context), peer, self._broker.memory.of(peer), check_login)
 
     @contextmanager
     def _timed(self, name: str) -> Iterator[None]:

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from typing import Final
 
 from ...cluster.process.time_slice import TimeSlice
@@ -49,6 +49,7 @@ from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.marker_writer import MarkerWriter
 from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
 from .client_listing import ClientListingCalls, Listeners
+from .client_memory import GrpcMemory
 from .clients import ServedParts
 from .description import leader_hint
 from .errors import Context, abort, check_count
@@ -57,7 +58,6 @@ from .logins import GrpcLogins
 from .metadata_description import MetadataDescriptions
 from .produce_stream import Begin, ProduceStream
 from .replicas import ReplicaCalls
-from .response_budget import ConnectionMemory, ResponseBudget
 from .security import SecurityCalls
 from .share_offsets import ShareOffsetCalls
 from .throttling import while_logged_in
@@ -66,8 +66,6 @@ from .transactions import TransactionCalls
 PRODUCE_REQUESTS_IN_FLIGHT_MAX: Final = 256
 """Backpressure: with this many unanswered requests, the broker stops reading a stream until it has sent a response."""
 FETCH_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX // 2
-UNREAD_FETCH_BYTES_MAX: Final = FETCH_BYTES_MAX
-"""A connection with more unread responses must read them before it may fetch again."""
 
 _WITH_LEADER_HINT: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
 _LEAVING_SECONDS: Final = 2.0
@@ -88,12 +86,6 @@ def produce_of(partition: broker_pb2.PartitionProduceRequest) -> PartitionProduc
         partition=partition.partition,
         current_leader_epoch=_leader_epoch(partition.current_leader_epoch),
         records=partition.records,
-    )
-
-
-def _wait_for_capacity(partitions: ClientPartitions, request: broker_pb2.ProduceRequest) -> Awaitable[None] | None:
-    return partitions.wait_for_capacity(
-        map(produce_of, request.partitions), is_transactional=bool(request.transactional_id)
     )
 
 
@@ -146,10 +138,9 @@ class BrokerService(
         quotas: ClientQuotas,
         logins: GrpcLogins | None = None,
         client_warnings: ClientWarnings | None = None,
-        expel: Callable[[str], None] = lambda _: None,
+        memory: GrpcMemory | None = None,
         listeners: Listeners | None = None,
     ) -> None:
-        """`expel` closes the connection of a peer."""
         super().__init__(commands)
         self._parts = ServedParts(
             commands, authorizer, groups, marker_writer, replica_manager, transactions, quotas, logins
@@ -158,8 +149,7 @@ class BrokerService(
             self._parts = replace(self._parts, client_warnings=client_warnings)
         self._producer_ids = producer_ids
         self._descriptions = MetadataDescriptions()
-        self.unread: Final = ResponseBudget(UNREAD_FETCH_BYTES_MAX)
-        self._expel = expel
+        self._memory = memory
         self._listeners = listeners
         self._large_batches = LargeBatches()
         self._produce_streams: dict[ProduceStream, None] = {}  # a shutdown ends the oldest first
@@ -167,6 +157,10 @@ class BrokerService(
     @property
     def parts(self) -> ServedParts:
         return self._parts
+
+    @cached_property
+    def memory(self) -> GrpcMemory:
+        return self._memory or GrpcMemory(self._parts.replica_manager.large_responses)
 
     async def shutdown(self) -> None:
         """Ends the produce streams. Clients keep them open, so a shutdown would wait for them forever."""
@@ -210,17 +204,24 @@ class BrokerService(
             start=self._appender_for(client, context),
             response=partial(self._produce_response, client),
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
+            count_unsent=self.memory.of(context.peer()).count_unsent,
         )
         self._produce_streams[stream] = None
         reader = asyncio.create_task(stream.read(requests), name="produce-stream-reader")
+
+        def close(_: object = None) -> None:
+            self._produce_streams.pop(stream, None)
+            reader.cancel()
+            stream.close()
+
+        # gRPC does not close a generator whose client has left during a write.
+        context.add_done_callback(close)  # type: ignore[arg-type]
         try:
             with self._parts.callers.streaming(context):
                 async for response in stream.responses():
                     yield response
         finally:
-            self._produce_streams.pop(stream, None)
-            reader.cancel()
-            stream.close()
+            close()
         if stream.error:
             await abort(context, *stream.error)
         if stream.login_has_ended:
@@ -240,8 +241,21 @@ class BrokerService(
         """What must be waited for before a request begins: the client's quota, and then memory for its batches."""
         throttle = client.throttle
         if throttle is None:
-            return _wait_for_capacity(client.partitions, request)
+            return self._wait_for_capacity(client.partitions, request)
         return self._turn_and_memory(throttle, client.partitions, context, request)
+
+    def _wait_for_capacity(
+        self, partitions: ClientPartitions, request: broker_pb2.ProduceRequest
+    ) -> Awaitable[None] | None:
+        """If too many batches wait to be prepared, a user with few of them need not wait for the others."""
+        unprepared = self.memory.unprepared
+        if unprepared.total > 2 * unprepared.held_by(partitions.owner) and unprepared.room(partitions.owner) > 0:
+            return None
+        batches = map(produce_of, request.partitions)
+        capacity = partitions.wait_for_capacity(batches, is_transactional=bool(request.transactional_id))
+        if capacity is not None:
+            unprepared.report("paused", partitions.owner)
+        return capacity
 
     async def _turn_and_memory(
         self,
@@ -252,7 +266,7 @@ class BrokerService(
     ) -> None:
         turn = throttle.before_produce(context.peer(), size_of(request))
         await while_logged_in(turn, partial(self._parts.seen_by, context))
-        memory = _wait_for_capacity(partitions, request)
+        memory = self._wait_for_capacity(partitions, request)
         if memory is not None:
             await memory
 
@@ -264,12 +278,14 @@ class BrokerService(
         begin: Begin,
     ) -> None:
         async def begin_with_capacity(request: broker_pb2.ProduceRequest) -> None:
-            memory = _wait_for_capacity(partitions, request)  # again: others have begun since `_admit`
+            memory = self._wait_for_capacity(partitions, request)  # again: others have begun since `_admit`
             if memory is not None:
                 await memory
             begin(request)
 
-        await self._large_batches.join(first, requests, takes=partial(_takes, partitions), begin=begin_with_capacity)
+        await self._large_batches.join(
+            first, requests, takes=partial(_takes, partitions), begin=begin_with_capacity, user=partitions.owner
+        )
 
     def _appender_for(self, client: ClientView, _: Context, /) -> Append:
         """What starts the requests of one call. A test cluster puts its faults in between."""
@@ -280,8 +296,12 @@ class BrokerService(
     ) -> Awaitable[Sequence[ProduceOutcome]]:
         """Appends at once, in the order of the calls. The result waits for the replicas."""
         batches = [produce_of(partition) for partition in request.partitions]
-        outcomes, _ = partitions.append(batches, request.acks, request.timeout_ms, _transaction_of(request))
+        transaction = _transaction_of(request)
+        outcomes, admitted = partitions.append(batches, request.acks, request.timeout_ms, transaction)
         if not isinstance(outcomes, list):
+            if partitions.holds(admitted, transaction):
+                self.memory.unprepared.set(outcomes, partitions.owner, sum(len(each.records) for each in admitted))
+                outcomes.add_done_callback(self.memory.unprepared.release)
             return outcomes
         done: asyncio.Future[list[ProduceOutcome]] = asyncio.get_running_loop().create_future()
         done.set_result(outcomes)
@@ -333,25 +353,26 @@ class BrokerService(
 
     def hold_response(self, context: Context, peer: str, size_bytes: int) -> None:
         """Counts the records of a response until its call has ended."""
-        release = self.memory_of(peer).hold(size_bytes)
+        release = self.memory.of(peer).hold(size_bytes)
         # The stubs require a class, but grpc accepts any function.
         context.add_done_callback(lambda _: release())  # type: ignore[arg-type]
 
-    def memory_of(self, peer: str) -> ConnectionMemory:
-        """For the responses to one connection."""
-        return ConnectionMemory(peer, self.unread, self._parts.replica_manager.large_responses, self._expel)
-
     async def _read(self, partitions: ClientPartitions, fetch: ReplicaFetch, peer: str) -> Sequence[FetchOutcome]:
         """Reads, and again after a wait for records. Each time, the connection must first be within its budget."""
-        await self.unread.admit(peer)
-        outcomes = partitions.read(fetch)
+        connection = self.memory.of(peer)
+        await connection.admit()
+        outcomes = partitions.read(self._within_share(fetch, connection.user))
         waiting = partitions.wait_for_records(fetch, outcomes)
         if waiting is None:
             return outcomes
         del outcomes  # frees their memory during the wait
         await waiting
-        await self.unread.admit(peer)
-        return partitions.read(fetch)
+        await connection.admit()
+        return partitions.read(self._within_share(fetch, connection.user))
+
+    def _within_share(self, fetch: ReplicaFetch, user: str) -> ReplicaFetch:
+        max_bytes = self.memory.responses.bytes_for_one(user)
+        return fetch if fetch.max_bytes <= max_bytes else fetch.replace(max_bytes=max_bytes)
 
     def _add_response(
         self, response: broker_pb2.FetchResponse, partition: broker_pb2.PartitionFetchRequest, outcome: FetchOutcome

@@ -24,6 +24,11 @@ class ClientIdentity:
         """The name without its type, as quotas have it."""
         return self.principal.partition(":")[2]
 
+    @property
+    def owner(self) -> str:
+        """Whose share of the memory the client uses: that of its principal, or without a login that of its address."""
+        return self.host if self.principal == ANONYMOUS else self.principal
+
 
 NOBODY: Final = ClientIdentity()
 """Has not logged in, from an unknown address."""

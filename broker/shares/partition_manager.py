@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
+from ...transport.budget import Budget
 
 if TYPE_CHECKING:
     from ...cluster.image import MetadataImage
@@ -36,7 +37,7 @@ class SharePartitionManager:
 
     def __init__(self, context: ShareContext, sessions_max: int) -> None:
         self.context: Final = context
-        self._sessions_max = sessions_max
+        self.sessions: Final[Budget[ShareMember]] = Budget("share_sessions", sessions_max, factor=9)
         self._members: dict[tuple[str, str], ShareMember] = {}
         self._led: dict[tuple[str, TopicIdPartition], LedPartition] = {}
         self._is_stopped = False
@@ -53,17 +54,19 @@ class SharePartitionManager:
     def has_member(self, group_id: str, member_id: str) -> bool:
         return (group_id, member_id) in self._members
 
-    def open(self, group_id: str, member_id: str) -> ShareMember | ErrorCode:
-        """Closes the member's earlier session first. Returns SHARE_SESSION_LIMIT_REACHED if there are too many."""
+    def open(self, group_id: str, member_id: str, user: str = "") -> ShareMember | ErrorCode:
+        """Closes the member's earlier session first. Returns SHARE_SESSION_LIMIT_REACHED if the user has no room."""
         from .share_member import ShareMember
 
         if (earlier := self._members.get((group_id, member_id))) is not None:
             earlier.close()
-        if len(self._members) >= self._sessions_max:
+        if not self.sessions.admits(user, 1):
+            self.sessions.report("refused", user)
             return ErrorCode.SHARE_SESSION_LIMIT_REACHED
         member = self._members[group_id, member_id] = ShareMember(
             self.context, group_id, member_id, self._led_partition, self._leadership_error, self._member_closed
         )
+        self.sessions.set(member, user, 1)
         return member
 
     def progress(self, group_id: str, partition: TopicIdPartition, stored: Snapshot) -> Progress | ErrorCode:
@@ -159,6 +162,7 @@ class SharePartitionManager:
 
     def _member_closed(self, member: ShareMember) -> None:
         del self._members[member.group_id, member.member_id]
+        self.sessions.release(member)
 
     def _report_dead_letter_problems(self, partition: Partition) -> None:
         """A partition has only one problem of each kind, so one report covers all groups that read it."""

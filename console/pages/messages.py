@@ -25,7 +25,7 @@ from ...schemas.wire_format import Part
 from ..records.contents import ShownRecord
 from ..records.field_filter import parse_filter
 from ..search import Query, Scanned, as_dict, search, tail
-from ..site import OFFSETS_MS_MAX, change, encoded, render, time_ms_of, visit_of
+from ..site import OFFSETS_MS_MAX, admit_reader, change, encoded, render, time_ms_of, visit_of
 
 _SHOWN_MAX: Final = 500
 _EXPORTED_MAX: Final = 100_000
@@ -67,6 +67,7 @@ async def unreadable_partitions(request: Request, name: str) -> frozenset[int]:
 
 async def page(request: Request) -> Response:
     topic, scanned, error = request.path_params["topic"], Scanned(), ""
+    admit_reader(request)
     unreadable = await unreadable_partitions(request, topic)
     records: list[ShownRecord] = []
     query, workspace = Query(topic), visit_of(request).workspace
@@ -98,6 +99,7 @@ def time_text(timestamp_ms: int) -> str:
 
 async def _checked_query(request: Request, given: Mapping[str, str], limit_max: int) -> Query:
     """Validates the query up front, because a streamed response cannot turn into an error page once it has begun."""
+    admit_reader(request)
     (topic,) = await visit_of(request).admin().describe_topics([request.path_params["topic"]])
     try:
         query = _query(topic.name, given, limit_max)

@@ -18,7 +18,7 @@ from ...proto import dead_letter_headers
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ..records.contents import ShownRecord
 from ..search import Query, Scanned, search
-from ..site import OFFSETS_MS_MAX, failing_fast, if_allowed, render, rows_of, visit_of
+from ..site import OFFSETS_MS_MAX, admit_reader, failing_fast, if_allowed, render, rows_of, visit_of
 from .messages import time_text, unreadable_partitions
 
 LETTERS_MAX: Final = 20
@@ -77,6 +77,7 @@ async def queue_page(request: Request) -> Response:
 
 async def _dead_letters(request: Request, group_id: str, topic: str, scanned: Scanned) -> list[ShownRecord]:
     """The newest first. :raises KafkaError: the topic is missing, or the visitor may not read it"""
+    admit_reader(request)
     workspace, without = visit_of(request).workspace, await unreadable_partitions(request, topic)
     query = Query(topic, without=without, limit=LETTERS_MAX, header=(dead_letter_headers.GROUP, group_id))
     return [record async for record in search(workspace.settings, query, scanned, workspace.contents)][::-1]

@@ -1,4 +1,4 @@
-"""A gRPC client by hand (RFC 9113), for one thing that gRPC's own cannot do in every version: take no response."""
+"""A gRPC client by hand (RFC 9113), for what gRPC's own cannot do: take no response, or leave a request unfinished."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _DATA, _HEADERS, _SETTINGS = 0, 1, 4
 _END_STREAM, _ACK, _END_HEADERS = 1, 1, 4
 _INITIAL_WINDOW_SIZE: Final = 4
-_EMPTY_MESSAGE: Final = bytes(5)
 _HEAD: Final = struct.Struct(">3sBBI")
 
 
@@ -30,15 +29,21 @@ class Http2Connection:
         self._writer = writer
         self._stream = -1
 
-    async def call(self, path: str, metadata: Iterable[tuple[str, str | bytes]]) -> None:
-        """Sends an empty request. Returns when the server has begun its response."""
+    async def call(self, path: str, metadata: Iterable[tuple[str, str | bytes]], message: bytes = b"") -> None:
+        """Sends a small request. Returns when the server has begun its response."""
+        self.begin(path, metadata, len(message), message, _END_STREAM)
+        await self.wait_for(_HEADERS)
+
+    def begin(
+        self, path: str, metadata: Iterable[tuple[str, str | bytes]], size: int, beginning: bytes, flags: int = 0
+    ) -> None:
+        """Opens a call, and sends up to 16,000 bytes of a request of this size."""
         self._stream += 2
         own = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "test"}
         fields = (*own.items(), ("te", "trailers"), ("content-type", "application/grpc"), *metadata)
         headers = b"".join(b"\0" + _text(name) + _text(value) for name, value in fields)
         self._writer.write(_frame(_HEADERS, _END_HEADERS, self._stream, headers))
-        self._writer.write(_frame(_DATA, _END_STREAM, self._stream, _EMPTY_MESSAGE))
-        await self.wait_for(_HEADERS)
+        self._writer.write(_frame(_DATA, flags, self._stream, struct.pack(">BI", 0, size) + beginning))
 
     async def wait_for(self, wanted: int) -> None:
         """Skips frames up to one of this type."""
@@ -49,10 +54,12 @@ class Http2Connection:
 
 
 @asynccontextmanager
-async def http2_connection(address: str, *, window_bytes: int) -> AsyncIterator[Http2Connection]:
+async def http2_connection(
+    address: str, *, window_bytes: int, source: str = "127.0.0.1"
+) -> AsyncIterator[Http2Connection]:
     """The server may send no more than `window_bytes` of each response."""
     host, _, port = address.rpartition(":")
-    reader, writer = await asyncio.open_connection(host, int(port))
+    reader, writer = await asyncio.open_connection(host, int(port), local_addr=(source, 0))
     try:
         connection = Http2Connection(reader, writer)
         writer.write(PREFACE + settings(window_bytes))

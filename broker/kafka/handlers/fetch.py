@@ -46,7 +46,12 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
             context, request, ErrorCode.NONE, NO_SESSION, [(each, NOT_READABLE) for each in request.partitions]
         )
     session = broker.fetch_sessions.context(
-        request, version, broker.clock.monotonic_ms(), context.client.principal, context.entries_max
+        request,
+        version,
+        broker.clock.monotonic_ms(),
+        context.client.principal,
+        context.entries_max,
+        context.client.owner,
     )
     if session.error:
         return write_response(context, request, *session.response(()))
@@ -68,7 +73,7 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
 
     def read_again(_: object) -> Parts:
         # Many fetches may have waited for the same records, and each response leaves less memory for the next one.
-        max_bytes = broker.unsent_responses.bytes_for_one
+        max_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
         return response(partitions.read(fetch if fetch.max_bytes <= max_bytes else fetch.replace(max_bytes=max_bytes)))
 
     return Deferred(waiting, read_again)
@@ -102,7 +107,8 @@ def fetch_of(
             )
         )
     config = broker.config
-    max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, broker.unsent_responses.bytes_for_one))
+    room_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
+    max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, room_bytes))
     first, throttle = 0, context.throttle
     if throttle is not None:
         first, max_bytes = throttle.first_partition(len(partitions)), throttle.limit_fetch(max_bytes)

@@ -83,12 +83,16 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
     if (added or forgotten) and not session.change(added, forgotten, context.entries_max):
         session.member.close()
         return Refusal(ErrorCode.INVALID_REQUEST, "the share session has more partitions than the client may see")
+    if (added or forgotten) and not context.broker.share_sessions.count(session):
+        session.member.close()
+        return Refusal(ErrorCode.SHARE_SESSION_LIMIT_REACHED, "the user's share sessions have too many partitions")
     return session
 
 
 async def _acquire(request: Any, session: ShareSession, context: RequestContext) -> Sequence[Acquisition]:
     broker, throttle = context.broker, context.throttle
-    max_bytes = max(0, min(request.max_bytes, broker.config.fetch_bytes_max, broker.unsent_responses.bytes_for_one))
+    room_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
+    max_bytes = max(0, min(request.max_bytes, broker.config.fetch_bytes_max, room_bytes))
     if throttle is not None:
         max_bytes = throttle.limit_fetch(max_bytes)
     limits = FetchLimits(

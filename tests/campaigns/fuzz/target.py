@@ -162,8 +162,8 @@ class Target:
         counts = {
             "connections": len(others),
             "unauthenticated connections": len(unauthenticated),
-            "bytes of requests": limits._held_bytes + unauthenticated._held_bytes,
-            "bytes of responses": self.context.unsent_responses.bytes,
+            "bytes of requests": limits.requests.total + unauthenticated.memory.total,
+            "bytes of responses": self.context.unsent_responses.total,
         }
         left = [f"{count} {what}" for what, count in counts.items() if count]
         return ", ".join(left) or None

@@ -128,7 +128,7 @@ OF_KLAMM: Final = (
     without_check(
         "test_when_memory_before_the_login_is_short_the_largest_holders_are_closed",
         "broker/kafka/unauthenticated_limits.py",
-        "self._held_bytes > self._bytes_max",
+        "self.memory.is_exceeded",
     ),
     Hole(
         "test_positions_of_partitions_that_do_not_exist_are_not_kept_without_bound",
@@ -137,7 +137,9 @@ OF_KLAMM: Final = (
         "ahead = len(request.positions)",
     ),
     without_check(
-        "test_a_user_has_only_so_many_calls_at_a_time", "broker/rpc/login_guard.py", "self._calls[who] >= calls_max"
+        "test_a_user_has_only_so_many_calls_at_a_time",
+        "broker/rpc/memory_guard.py",
+        "connection.is_expelled or not calls.take(connection, connection.user, 1)",
     ),
     Hole("test_no_message_quotes_a_secret", _NODE_CONFIG, "if key.is_sensitive or ", "if "),
     without_check(

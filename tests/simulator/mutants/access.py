@@ -33,7 +33,10 @@ MUTANTS: Final = (
             rewrite(
                 BrokerService,
                 "_start_produce",
-                ("outcomes, _ = partitions.append(", "outcomes = partitions._replicas.appender.append("),
+                (
+                    "outcomes, admitted = partitions.append(",
+                    "admitted, outcomes = batches, partitions._replicas.appender.append(",
+                ),
             ),
         ),
     ),

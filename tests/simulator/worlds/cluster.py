@@ -29,6 +29,7 @@ from harness.fake_file_system import FakeFileSystem
 from harness.memory_disk import MemoryDisk
 from harness.threads_in_line import threads_in_line
 from klamm.broker.config import BrokerConfig
+from klamm.broker.rpc.connection_watch import ConnectionWatch
 from klamm.broker.server import BrokerServer
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.settings.node_config import parse_properties
@@ -443,6 +444,7 @@ def _grpc(world: ClusterWorld) -> Iterator[None]:
         patch.object(grpc.aio, "insecure_channel", channel),
         patch.object(grpc.aio, "server", server),
         patch("klamm.cluster.process.held_port.socket", SocketModule(world.network)),
+        patch.object(ConnectionWatch, "run", lambda *_: asyncio.Event().wait()),  # it looks at the real process
     ):
         yield
 

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from harness.kafka_listener import HOST, OneBroker, Serving, one_broker
@@ -72,7 +73,7 @@ async def running(folder: Path, properties: Mapping[str, str] = {}) -> AsyncIter
     )
     assert config.kafka is not None
     async with one_broker(folder, config.kafka) as (broker, serving):
-        watch = ConnectionWatch(config.grpc_limits, has_logins=False)
+        watch = ConnectionWatch(config.grpc_limits, Mock(), has_logins=False)
         parts = ReconfigurableParts(serving.listener, None, watch, broker.replica_manager.log_dirs, broker.groups)
         dynamic = DynamicConfig(config, parts.prepare, broker.replica_manager.partitions.problems)
         yield Running(broker, serving, parts, dynamic, MetadataImage.empty())

@@ -478,3 +478,16 @@ def test_the_page_has_every_route_and_error_code() -> None:
     assert listed == {(route, method) for route, handlers in ROUTES.items() for method in handlers}
     codes = re.findall(r"^\| (\d[\d, ]+) \|", page, re.MULTILINE)
     assert {int(code) for row in codes for code in row.split(", ")} == set(Code)
+
+
+def test_a_long_list_is_sent_piece_by_piece(monkeypatch: pytest.MonkeyPatch) -> None:
+    with RegistryApi() as api:
+        for name in "ABC":
+            api(f"POST /subjects/{name}/versions", schema=record(name, cents="long"))
+        for path in ("/schemas", "/schemas?format=resolved", "/subjects"):
+            whole = api.send(f"GET {path}")
+            with monkeypatch.context() as patched:
+                patched.setattr("klamm.registry.app._PIECE_BYTES", 5)
+                in_pieces = api.send(f"GET {path}")
+            assert "content-length" in whole.headers and "content-length" not in in_pieces.headers
+            assert in_pieces.json() == whole.json() and len(whole.json()) == 3

@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any
 
 import pytest
+from harness.kafka_listener import soon
 from klamm.registry import listener
 from klamm.registry.settings import RegistrySettings
 from starlette.responses import Response
@@ -61,7 +62,7 @@ def test_a_slow_client_is_disconnected(monkeypatch: pytest.MonkeyPatch, limit: s
     async def run() -> None:
         async with serving() as (listeners, send):
             await until_closed(await send(data))
-            assert listeners.connections == []
+            assert not listeners.limits.connections.total
 
     asyncio.run(run())
 
@@ -80,7 +81,7 @@ def test_silent_connections_cannot_keep_a_client_out() -> None:
             silent = [await send(b"") for _ in range(4)]
             assert b" 200 " in await (await send(GET)).readline()
             assert [await until_closed(each) for each in silent[:3]] == [b""] * 3
-            assert len(listeners.connections) == 2
+            assert listeners.limits.connections.total == 2
 
     asyncio.run(run())
 
@@ -121,5 +122,44 @@ def test_a_port_that_is_taken_is_named() -> None:
             second = listener.Listeners(RegistrySettings.from_properties({"listeners": str(listeners.urls[0])}))
             with pytest.raises(OSError, match=f"cannot listen on {listeners.urls[0]}: .*choose another one"):
                 second.hold()
+
+    asyncio.run(run())
+
+
+async def connect(stack: AsyncExitStack, listeners: listener.Listeners, host: str, data: bytes) -> asyncio.StreamReader:
+    reader, writer = await asyncio.open_connection(*listeners.urls[0].address, local_addr=(host, 0))
+    stack.callback(lambda: writer.transport.abort())
+    writer.write(data)
+    return reader
+
+
+def test_unfinished_bodies_of_one_address_leave_room_for_another() -> None:
+    post = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n"
+
+    async def run() -> None:
+        async with serving() as (listeners, send), AsyncExitStack() as stack:
+            requests = listeners.limits.requests
+            requests.limit = 100_000
+            await connect(stack, listeners, "127.0.0.2", post % 99_999 + bytes(40_000))
+            await soon(lambda: requests.total == 40_000)
+            assert not await until_closed(await connect(stack, listeners, "127.0.0.2", post % 99_999 + bytes(40_000)))
+            assert b" 200 " in await (await send(post % 20_000 + bytes(20_000))).readline()
+            await soon(lambda: requests.total == 40_000)
+
+    asyncio.run(run())
+
+
+@pytest.mark.slow
+def test_unread_responses_of_one_address_are_closed_and_another_is_served() -> None:
+    body = bytes(16 << 20)
+
+    async def run() -> None:
+        async with serving(Response(body)) as (listeners, send), AsyncExitStack() as stack:
+            responses = listeners.limits.responses
+            for _ in range(6):
+                await (await connect(stack, listeners, "127.0.0.2", GET)).readline()
+            assert responses.actions["closed"] == 2 and responses.total <= responses.limit // 2
+            is_intact = (await until_closed(await send(GET[:-2] + b"Connection: close\r\n\r\n"))).endswith(body)
+            assert is_intact
 
     asyncio.run(run())

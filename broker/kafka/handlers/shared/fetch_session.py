@@ -19,6 +19,7 @@ from uuid import UUID
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from .....proto.kafka_types import ELEMENTS_FOR_ANYBODY, ELEMENTS_MAX, ClientLimit
+from .....transport.budget import Budget
 from ....replication.partition_request import FetchOutcome
 from .fetch_request import TOPIC_IDS, FetchPartition, FetchRequest
 
@@ -30,7 +31,7 @@ EVICTION_MS: Final = 120_000
 _REFUSAL_MS: Final = 1000
 """How long to wait after a failed search for a session to evict: the search takes longer than the rest of a fetch."""
 CACHED_PARTITIONS_MAX: Final = 1_000_000
-"""The limit over all sessions: past it no session is opened, and one that grows is closed. Kafka has no such limit."""
+"""Beyond its user's share of this, no session is opened, and one that grows is closed. Kafka has no such limit."""
 SESSION_PARTITIONS_MAX: Final = ELEMENTS_MAX
 """A session with more partitions is closed. Each of its requests, however short, takes as long as one that names all
 partitions, and other requests must wait."""
@@ -142,7 +143,9 @@ class FetchSessions:
         self._new_id = new_id
         self._eviction_ms = eviction_ms
         self._sessions: dict[int, FetchSession] = {}  # least recently used first
-        self.partition_count = 0
+        self.budget: Final[Budget[FetchSession]] = Budget(
+            "fetch_session_partitions", CACHED_PARTITIONS_MAX, close=lambda session, _: self._remove(session)
+        )
         self._refused_until_ms = 0  # until then, a full cache refuses sessions up to the last refused size
         self._refused_size = 0
 
@@ -150,12 +153,18 @@ class FetchSessions:
         return len(self._sessions)
 
     def context(
-        self, request: FetchRequest, version: int, now_ms: int, owner: str = "", client_limit: ClientLimit | None = None
+        self,
+        request: FetchRequest,
+        version: int,
+        now_ms: int,
+        owner: str = "",
+        client_limit: ClientLimit | None = None,
+        user: str = "",
     ) -> FetchContext:
         """Applies a request to its session, and returns the context that answers it.
 
         A session belongs to the principal that opened it: for others there is none of that id. It may not grow beyond
-        what its client could name in one request.
+        what its client could name in one request. Its partitions count against the share of `user`.
         """
         # No topic can have a name this long, and many of them would fill the memory, so none is kept.
         impossible = any(len(wanted.topic) > MAX_TOPIC_NAME_LENGTH for wanted in request.partitions)
@@ -164,7 +173,8 @@ class FetchSessions:
             partitions = list({partition_key(wanted): wanted for wanted in request.partitions}.values())
             if request.session_epoch == FINAL_EPOCH or impossible:
                 return FetchContext(partitions, _sessionless)
-            return FetchContext(partitions, lambda answered: self._open(answered, version >= TOPIC_IDS, now_ms, owner))
+            by_id = version >= TOPIC_IDS
+            return FetchContext(partitions, lambda answered: self._open(answered, by_id, now_ms, owner, user))
         session = self._owned(request.session_id, owner)
         if session is None or impossible:
             return _failed(ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
@@ -177,7 +187,7 @@ class FetchSessions:
         size_max = SESSION_PARTITIONS_MAX
         if client_limit is not None and size > max(session.cached_size, ELEMENTS_FOR_ANYBODY):
             size_max = min(size_max, client_limit())
-        if size > size_max or self.partition_count - session.cached_size + size > CACHED_PARTITIONS_MAX:
+        if size > size_max or (size != session.cached_size and not self._count(session, user)):
             self._remove(session)
             return _failed(ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
         if not session.partitions:
@@ -204,8 +214,11 @@ class FetchSessions:
         return session if session is not None and session.owner == owner else None
 
     def _open(
-        self, answered: Sequence[Answered], uses_topic_ids: bool, now_ms: int, owner: str
+        self, answered: Sequence[Answered], uses_topic_ids: bool, now_ms: int, owner: str, user: str
     ) -> tuple[ErrorCode, int, Sequence[Answered]]:
+        if not self.budget.admits(user, len(answered)):
+            self.budget.report("refused", user)
+            return ErrorCode.NONE, NO_SESSION, answered
         if not self._evict_for(len(answered), now_ms):
             return ErrorCode.NONE, NO_SESSION, answered
         session_id = self._new_id()
@@ -215,12 +228,18 @@ class FetchSessions:
         for partition, outcome in answered:
             cached = session.partitions[partition_key(partition)] = CachedPartition(partition)
             cached.take(outcome)
+        self.budget.set(session, user, len(session.partitions))
         self._touch(session, now_ms)
         return ErrorCode.NONE, session_id, answered
 
+    def _count(self, session: FetchSession, user: str) -> bool:
+        """False if the user has no room for the session's partitions."""
+        self.budget.release(session)
+        return self.budget.take(session, user, len(session.partitions))
+
     def _evict_for(self, size: int, now_ms: int) -> bool:
         """True if a session with `size` partitions may open. If needed, evicts a stale or a smaller session."""
-        if self._sessions_max <= 0 or self.partition_count + size > CACHED_PARTITIONS_MAX:
+        if self._sessions_max <= 0:
             return False
         if len(self._sessions) < self._sessions_max:
             return True
@@ -242,12 +261,11 @@ class FetchSessions:
         self._sessions.pop(session.session_id, None)
         self._sessions[session.session_id] = session
         session.used_ms = now_ms
-        self.partition_count += len(session.partitions) - session.cached_size
         session.cached_size = len(session.partitions)
 
     def _remove(self, session: FetchSession | None) -> None:
         if session is not None and self._sessions.pop(session.session_id, None) is not None:
-            self.partition_count -= session.cached_size
+            self.budget.release(session)
 
 
 def _sessionless(answered: Sequence[Answered]) -> tuple[ErrorCode, int, Sequence[Answered]]:

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Final
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import TopicIdPartition
 from .....proto.kafka_types import ELEMENTS_FOR_ANYBODY, ClientLimit
+from .....transport.budget import Budget
+from .fetch_session import CACHED_PARTITIONS_MAX
 
 if TYPE_CHECKING:
     from ....security.identity import ClientIdentity
@@ -55,6 +57,7 @@ class ShareSessions:
     def __init__(self) -> None:
         self._sessions: dict[_Key, ShareSession] = {}
         self._by_connection: dict[int, dict[ShareSession, None]] = {}
+        self.budget: Final[Budget[ShareSession]] = Budget("share_session_partitions", CACHED_PARTITIONS_MAX)
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -65,6 +68,11 @@ class ShareSessions:
         self._by_connection.setdefault(connection_id, {})[session] = None
         member.close_when_idle(lambda: self._forget(session))
         return session
+
+    def count(self, session: ShareSession) -> bool:
+        """Counts the partitions of a session that has changed. False if its user has no room for them."""
+        self.budget.release(session)
+        return self.budget.take(session, session.client.owner, len(session.partitions))
 
     def is_of(self, group_id: str, member_id: str, client: ClientIdentity) -> bool:
         """True if the member has a session here, which this client's user has opened."""
@@ -94,6 +102,7 @@ class ShareSessions:
 
     def _forget(self, session: ShareSession) -> None:
         del self._sessions[session.member.group_id, session.member.member_id]
+        self.budget.release(session)
         self._leave_connection(session)
 
     def _leave_connection(self, session: ShareSession) -> None:

@@ -16,7 +16,7 @@ from klamm.broker.gateway.job_source import JobSource, Session
 from klamm.broker.gateway.leases import Leases
 from klamm.broker.gateway.memory import RESPONSE_BYTES, reserved
 from klamm.broker.gateway.outbox import Outbox
-from klamm.broker.rpc.response_budget import ConnectionMemory, ResponseBudget
+from klamm.broker.rpc.client_memory import UNREAD_BYTES_MAX, GrpcMemory
 from klamm.broker.shares.delivery import FetchLimits
 from klamm.proto.forwarding_pb2 import ForwardedPartition, ForwardedRequest, ForwardedResponse
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX, BrokerId
@@ -33,7 +33,8 @@ class Client:
 
     def __init__(self, it: ShareLeader) -> None:
         large = it.broker.replica_manager.large_responses
-        self.memory = ConnectionMemory("peer", ResponseBudget(3 * RESPONSE_BYTES), large, pytest.fail)
+        self.memory = GrpcMemory(large).of("ipv4:127.0.0.1:1")
+        self.memory.hold(UNREAD_BYTES_MAX - 3 * RESPONSE_BYTES)
         view: Any = SimpleNamespace(throttle=None, partitions=SimpleNamespace(may_read=bool))
         self.caller = Caller(view, "peer", self.memory, lambda: None)
         self.outbox, self.turns = Outbox(), asyncio.Lock()

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from harness.fake_clock import FakeClock
@@ -18,9 +18,9 @@ from harness.kafka_client import KafkaClient, decode_response, encode_header
 from harness.kafka_handlers import Handlers
 from harness.kafka_listener import HOST, LISTEN, Serving, handlers, run_as_a_broker_does, serving, soon
 from harness.metadata_cluster import MetadataCluster
-from klamm.broker.kafka import connection, dispatch, route
+from klamm.broker.access.unsent_responses import UnsentResponses
+from klamm.broker.kafka import connection, connection_limits, dispatch, route
 from klamm.broker.kafka.listener import KafkaListener
-from klamm.broker.kafka.outbox import UnsentResponses
 from klamm.broker.kafka.table import APIS
 from klamm.broker.listeners import KafkaConfig, ListenerConfig
 from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
@@ -401,12 +401,12 @@ def test_a_client_that_does_not_read_is_bounded_and_closed_in_the_end(monkeypatc
             frame = encode_header(16, 0, 1, None, flexible=False)
             for _ in range(1000):
                 slow_reader.send(struct.pack(">i", len(frame)) + frame)
-            await soon(lambda: unsent.bytes > 0)
+            await soon(lambda: unsent.total > 0)
             async with served.client() as other:
                 await other.call("api_versions", 0)
             assert len(begun) < 20  # as many as the kernel's buffers take, and one more
             await soon(lambda: not served.listener.limits.connections)
-            assert unsent.bytes == 0
+            assert unsent.total == 0
 
     with handlers(list_groups=large):
         run(test, connections_idle_ms_max=300)
@@ -431,12 +431,12 @@ def test_an_answer_that_comes_while_others_are_not_read_counts_too(monkeypatch: 
             while True:
                 slow_reader.sendall(requests)
                 parked = await begun.get()
-                if unsent.bytes:  # it began before the answer ahead of it exceeded the limit
+                if unsent.total:  # it began before the answer ahead of it exceeded the limit
                     break
                 parked.set_result(b"")
             parked.set_result(b"\0" * 5_000_000)
-            await soon(lambda: unsent.bytes > 5_000_000)
-        await soon(lambda: unsent.bytes == 0)
+            await soon(lambda: unsent.total > 5_000_000)
+        await soon(lambda: unsent.total == 0)
 
     begun: asyncio.Queue[asyncio.Future[bytes]] = asyncio.Queue()
 
@@ -455,7 +455,7 @@ def test_the_clients_that_have_read_nothing_for_longest_are_closed_first() -> No
 
     async def test(served: Serving) -> None:
         listener = served.listener
-        listener.broker.unsent_responses._bytes_max = 2_000_000
+        listener.broker.unsent_responses.limit = 5_000_000
         frame = encode_header(16, 0, 1, None, flexible=False)
         requests = 100 * (struct.pack(">i", len(frame)) + frame)
         with ExitStack() as stack:
@@ -471,7 +471,7 @@ def test_the_clients_that_have_read_nothing_for_longest_are_closed_first() -> No
                         peers[-1] in {each.peer for each in listener.limits.connections if each.has_unread_responses()}
                     )
                 )
-                assert listener.broker.unsent_responses.bytes <= 5_000_000  # twice the limit, and one more
+                assert listener.broker.unsent_responses.total <= 5_000_000
             left = {each.peer for each in listener.limits.connections}
             assert peers[0] not in left and peers[-1] in left
             async with served.client() as other:
@@ -482,7 +482,7 @@ def test_the_clients_that_have_read_nothing_for_longest_are_closed_first() -> No
 
 
 def test_requests_of_all_connections_share_one_limit() -> None:
-    """Half-sent requests fill the memory. They are let through one at a time, and none is lost."""
+    """Half-sent requests use up their share. They are let through a few at a time, and none is lost."""
     size = 200_000
 
     def handle(request: Any, context: Any) -> Any:
@@ -501,7 +501,7 @@ def test_requests_of_all_connections_share_one_limit() -> None:
                 data = struct.pack(">i", len(frame)) + frame
                 client.send_bytes(data[: size // 2])
                 await client.writer.drain()
-                await soon(lambda: listener.limits.full or done)
+                await soon(lambda: listener.limits._waiting or done)
                 client.send_bytes(data[size // 2 :])
                 assert (await client.receive_frame())[-1] == number
                 done.append(number)
@@ -509,26 +509,100 @@ def test_requests_of_all_connections_share_one_limit() -> None:
         done: list[int] = []
         await asyncio.gather(*(one(number) for number in range(20)))
         assert len(done) == 20
-        await soon(lambda: listener.limits._held_bytes == 0 and not listener.limits.full)
+        await soon(lambda: listener.limits.requests.total == 0 and not listener.limits._waiting)
 
     with handlers(sync_group=handle):
         run(test, queued_request_bytes_max=1_000_000)
 
 
-@pytest.mark.slow
-def test_one_who_stalls_while_others_wait_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    from klamm.broker.kafka import connection_limits as module
+def sync_group(size: int) -> bytes:
+    body = b"\0\1g" + struct.pack(">i", 1) + b"\0\1m" + struct.pack(">i", 1) + b"\0\1m"
+    frame = encode_header(14, 0, 1, None, flexible=False) + body + struct.pack(">i", size) + bytes(size)
+    return struct.pack(">i", len(frame)) + frame
 
-    monkeypatch.setattr(module, "_FAVOURED_SECONDS_MAX", 0.1)
+
+def synced(request: Any, context: Any) -> Any:
+    return context.schema.SyncGroupResponse(error_code=ErrorCode.NONE, assignment=b"")
+
+
+async def begin_request(stack: AsyncExitStack, served: Serving, size: int, host: str) -> KafkaClient:
+    """Sends the beginning of a request from this address, and returns when the broker has seen it."""
+    reader, writer = await asyncio.open_connection(HOST, served.port, local_addr=(host, 0))
+    stack.callback(writer.transport.abort)
+    limits, peer = served.listener.limits, "{}:{}".format(*writer.get_extra_info("sockname"))
+    refused = limits.paused.actions["refused"]
+    writer.write(sync_group(size)[:5000])
+    await soon(
+        lambda: (
+            limits.paused.actions["refused"] > refused
+            or any(each.unfinished_bytes for each in limits.connections if cast(Any, each).peer == peer)
+        )
+    )
+    return KafkaClient(reader, writer, None)
+
+
+@pytest.mark.parametrize("attackers", [1, 3])
+def test_unfinished_requests_of_some_users_do_not_stop_another(attackers: int) -> None:
+    async def test(served: Serving) -> None:
+        requests = served.listener.limits.requests
+        async with AsyncExitStack() as stack:
+            for number in range(4 * attackers):
+                await begin_request(stack, served, 333_000, f"127.0.0.{2 + number % attackers}")
+            assert requests.held_by("127.0.0.2") < 500_000 and requests.total <= 1_000_000
+            client = await begin_request(stack, served, 30_000, HOST)
+            client.send_bytes(sync_group(30_000)[5000:])
+            await client.receive_frame()
+            assert requests.actions["closed"] == (attackers > 1)  # only if there is no other way
+
+    with handlers(sync_group=synced):
+        run(test, queued_request_bytes_max=1_000_000)
+
+
+def test_a_stalled_request_is_closed_only_when_another_waits_for_its_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection_limits, "_SILENT_SECONDS_MAX", -1.0)
 
     async def test(served: Serving) -> None:
-        async with served.client() as stalled:
-            stalled.send_bytes(struct.pack(">i", 4_000_000) + bytes(600_000))
-            await soon(lambda: served.listener.limits.full)
-            assert await stalled.is_closed()
-            await soon(lambda: not served.listener.limits.full)
+        limits = served.listener.limits
 
-    run(test, queued_request_bytes_max=500_000, connections_idle_ms_max=1000)
+        def sweep() -> None:
+            assert limits._sweep is not None
+            limits._sweep.cancel()
+            limits._close_idle()
+
+        async with AsyncExitStack() as stack:
+            stalled = await begin_request(stack, served, 400_000, HOST)
+            sweep()
+            assert limits.requests.total > 400_000
+            waiting = await begin_request(stack, served, 400_000, HOST)
+            sweep()
+            assert await stalled.is_closed()
+            waiting.send_bytes(sync_group(400_000)[5000:])
+            await waiting.receive_frame()
+
+    with handlers(sync_group=synced):
+        run(test, queued_request_bytes_max=1_000_000)
+
+
+def test_only_so_many_connections_of_a_user_wait_for_memory() -> None:
+    async def test(served: Serving) -> None:
+        served.listener.limits.paused.limit = 4 * connection._PLAIN_READ_AHEAD_BYTES
+        async with AsyncExitStack() as stack:
+            clients = [await begin_request(stack, served, 400_000, HOST) for _ in range(4)]
+            assert await clients[-1].is_closed()
+            await soon(lambda: len(served.listener.limits.connections) == 3)
+
+    run(test, queued_request_bytes_max=1_000_000)
+
+
+def test_one_address_cannot_take_all_connections() -> None:
+    async def test(served: Serving) -> None:
+        async with AsyncExitStack() as stack:
+            clients = [await stack.enter_async_context(served.client()) for _ in range(20)]
+            assert await clients[-1].is_closed()
+            await soon(lambda: len(served.listener.limits.connections) == 18)
+            await begin_request(stack, served, 30_000, "127.0.0.2")
+
+    run(test, connections_max=20)
 
 
 def test_a_client_that_waits_while_begun_requests_hold_the_memory_is_not_closed() -> None:
@@ -546,12 +620,9 @@ def test_a_client_that_waits_while_begun_requests_hold_the_memory_is_not_closed(
             frame = encode_header(14, 0, 1, None, flexible=False) + body
             busy.send_bytes(struct.pack(">i", len(frame)) + frame)
             listener = served.listener
-            await soon(
-                lambda: listener.limits.full and not any(each.unfinished_bytes for each in listener.limits.connections)
-            )
+            await soon(lambda: any(each.complete_bytes for each in listener.limits.connections))
             assert listener.limits._sweep is not None
             listener.limits._sweep.cancel()
-            listener.limits._favoured_at -= 60
             listener.limits._close_idle()
             go_on.set()
             await busy.receive_frame()
@@ -578,16 +649,14 @@ def test_requests_that_wait_keep_nobody_from_being_served() -> None:
             busy = [await stack.enter_async_context(served.client()) for _ in range(5)]
             for client in busy:
                 client.send_bytes(struct.pack(">i", len(frame)) + frame)
-            # They are let through one at a time, up to twice the limit.
-            await soon(lambda: listener.limits._complete_bytes > 1_000_000)
-            assert listener.limits.full and len(listener.limits._unfinished) == 2
+            await soon(lambda: len(listener.limits._waiting.get(HOST, ())) == 4)
             for client in (innocent, innocent, await stack.enter_async_context(served.client())):
                 await client.call("api_versions", 0)
-            assert listener.limits.full and len(listener.limits._unfinished) == 2
+            assert len(listener.limits._waiting[HOST]) == 4
             go_on.set()
             for client in busy:
                 await client.receive_frame()
-            await soon(lambda: not listener.limits.full and not listener.limits._held_bytes)
+            await soon(lambda: not listener.limits._waiting and not listener.limits.requests.total)
 
     with handlers(sync_group=waits):
         run(test, queued_request_bytes_max=500_000)

@@ -52,7 +52,7 @@ def test_hostile_bytes_harm_nobody(name: str, tmp_path: Path, caplog: pytest.Log
                 await asyncio.gather(*(outcome(served, frame) for frame in frames_of(name, version, random)))
                 await _is_well(other)
             await soon(lambda: len(served.listener.limits.connections) == 1)
-            assert served.listener.limits._held_bytes == 0 and served.listener.broker.unsent_responses.bytes == 0
+            assert served.listener.limits.requests.total == 0 and served.listener.broker.unsent_responses.total == 0
             assert not broker.failures
 
     with caplog.at_level(logging.INFO):

@@ -321,7 +321,7 @@ def test_logins_beyond_the_limit_of_an_address_wait_for_a_place(monkeypatch: pyt
                 await soon(lambda: len(limits) == count)  # noqa: B023
             assert await (await stack.enter_async_context(served.client())).is_closed()  # the queue is full
             logins = [asyncio.create_task(log_in(client)) for client in clients[1:]]
-            await soon(lambda: sum(entry.held_bytes > 0 for entry in limits._entries.values()) == 3)
+            await soon(lambda: len(limits.memory.holders_of(HOST)) == 3)
             assert not (await clients[0].call("api_versions", 0)).error_code
             assert not any(login.done() for login in logins)
             assert not (await log_in(clients[0])).error_code
@@ -378,7 +378,7 @@ def test_when_memory_before_the_login_is_short_the_largest_holders_are_closed(mo
     async def test(served: Serving) -> None:
         async with served.client() as modest, served.client() as greedy, served.client() as other:
             modest.send_bytes(struct.pack(">i", 30_000) + bytes(20_000))
-            await soon(lambda: served.listener.unauthenticated._held_bytes > 0)
+            await soon(lambda: served.listener.unauthenticated.memory.total > 0)
             greedy.send_bytes(struct.pack(">i", 300_000) + bytes(200_000))
             assert await greedy.is_closed()
             assert not (await log_in(other)).error_code
@@ -544,7 +544,7 @@ def test_an_unauthenticated_connection_waits_for_a_turn_only_with_a_complete_req
         frame = struct.pack(">ihhih", 10, 18, 0, 7, -1)
         async with served.client() as client:
             client.send_bytes(frame[:-1])
-            await soon(lambda: waiting._held_bytes)
+            await soon(lambda: waiting.memory.total)
             assert turns == []
             client.send_bytes(frame[-1:])
             await client.receive_frame()
@@ -678,7 +678,7 @@ def test_hostile_bytes_in_a_login_harm_nobody(requests: Requests, caplog: pytest
             frames = hostile(good, random, 150)
             await asyncio.gather(*(attack(served, before, frame) for frame in frames))
         await soon(lambda: not served.listener.limits.connections and not len(served.listener.unauthenticated))
-        assert served.listener.limits._held_bytes == served.listener.unauthenticated._held_bytes == 0
+        assert served.listener.limits.requests.total == served.listener.unauthenticated.memory.total == 0
         async with served.client() as client:
             assert not (await log_in(client)).error_code
 

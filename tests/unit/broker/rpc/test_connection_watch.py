@@ -10,13 +10,20 @@ from typing import Any
 
 import grpc
 import pytest
+from harness.fake_clock import FakeClock
 from harness.http2_connection import PREFACE, settings
 from harness.kafka_listener import soon
 from klamm.broker.listeners import GrpcLimits
+from klamm.broker.replication.large_responses import LargeResponses
+from klamm.broker.rpc.client_memory import GrpcMemory
 from klamm.broker.rpc.connection_watch import ConnectionWatch, local_addresses
 from klamm.transport.channels import broker_server, client_channel, open_port
 
 LATE_S = GrpcLimits().login_seconds_max
+
+
+def memory() -> GrpcMemory:
+    return GrpcMemory(LargeResponses(FakeClock()))
 
 
 class Watched:
@@ -91,7 +98,7 @@ def test_a_client_that_does_not_log_in_in_time_is_disconnected(host: str) -> Non
             await watched.only_closed([later], [])
             assert await log_in(b"") == peer, "the connection with a login is still the same"
 
-    run(ConnectionWatch(GrpcLimits(), has_logins=True), test, host)
+    run(ConnectionWatch(GrpcLimits(), memory(), has_logins=True), test, host)
 
 
 def test_of_too_many_unauthenticated_connections_of_an_address_the_oldest_are_closed() -> None:
@@ -102,7 +109,7 @@ def test_of_too_many_unauthenticated_connections_of_an_address_the_oldest_are_cl
         await watched.look()
         await watched.only_closed(old, staying)
 
-    run(ConnectionWatch(GrpcLimits(unauthenticated_per_ip_max=2), has_logins=True), test)
+    run(ConnectionWatch(GrpcLimits(unauthenticated_per_ip_max=2), memory(), has_logins=True), test)
 
 
 def test_of_too_many_connections_of_an_address_the_newest_are_closed() -> None:
@@ -113,7 +120,7 @@ def test_of_too_many_connections_of_an_address_the_newest_are_closed() -> None:
         await watched.look(100 * LATE_S)
         await watched.only_closed([third], staying)
 
-    run(ConnectionWatch(GrpcLimits(connections_per_ip_max=2), has_logins=False), test)
+    run(ConnectionWatch(GrpcLimits(connections_per_ip_max=2), memory(), has_logins=False), test)
 
 
 @pytest.mark.parametrize("has_same_port", [False, True])
@@ -128,7 +135,7 @@ def test_other_sockets_of_the_process_are_left_alone(has_same_port: bool) -> Non
                 await watched.only_closed([refused], [client])
             await watched.connect()  # the port itself is still open
 
-    run(ConnectionWatch(GrpcLimits(connections_per_ip_max=0), has_logins=False), test)
+    run(ConnectionWatch(GrpcLimits(connections_per_ip_max=0), memory(), has_logins=False), test)
 
 
 def test_a_client_that_is_expelled_is_disconnected_in_spite_of_a_login() -> None:
@@ -137,8 +144,20 @@ def test_a_client_that_is_expelled_is_disconnected_in_spite_of_a_login() -> None
         peers = [f"ipv4:127.0.0.1:{each.getsockname()[1]}" for each in connections]
         for peer in peers:
             watched.watch.logged_in(peer)
-        watched.watch.expel(peers[0])
+        watched.watch._memory.expel(peers[0])
         await watched.look()
         await watched.only_closed(connections[:1], connections[1:])
 
-    run(ConnectionWatch(GrpcLimits(), has_logins=True), test)
+    run(ConnectionWatch(GrpcLimits(), memory(), has_logins=True), test)
+
+
+def test_one_address_cannot_keep_all_connections() -> None:
+    async def test(watched: Watched) -> None:
+        watched.watch.places.limit = 20
+        staying = [await watched.connect(host) for host in ("127.0.0.2", *18 * ["127.0.0.1"])]
+        await watched.look()
+        newest = await watched.connect()
+        await watched.look(1.0)
+        await watched.only_closed([newest], staying)
+
+    run(ConnectionWatch(GrpcLimits(), memory(), has_logins=False), test)

@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 from harness import strange_batches
+from harness.fake_clock import FakeClock
 from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
 from harness.virtual_loop import VirtualLoop, run_virtual
-from klamm.broker.replication.large_responses import UNREAD_MS_MAX
+from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
 from klamm.broker.rpc import large_batches
 from klamm.broker.rpc.large_batches import AT_ONCE_MAX, LargeBatches, size_of
 from klamm.broker.rpc.service import BrokerService
@@ -73,13 +74,15 @@ def test_a_batch_in_pieces_gets_memory_only_where_it_may_be_written(monkeypatch:
     simulated(test)
 
 
-async def join(batches: LargeBatches, first: ProduceRequest, rest: AsyncIterator[ProduceRequest]) -> bytes:
+async def join(
+    batches: LargeBatches, first: ProduceRequest, rest: AsyncIterator[ProduceRequest], user: str = ""
+) -> bytes:
     begun = []
 
     async def begin(request: ProduceRequest) -> None:
         begun.append(request.partitions[0].records)
 
-    await batches.join(first, rest, takes=lambda *_: True, begin=begin)
+    await batches.join(first, rest, takes=lambda *_: True, begin=begin, user=user)
     return begun[0]
 
 
@@ -106,7 +109,10 @@ def test_a_quota_counts_the_pieces_that_are_to_come() -> None:
 def test_few_batches_are_joined_at_a_time_and_silent_clients_lose_their_turn() -> None:
     async def main(_: VirtualLoop) -> None:
         batches = LargeBatches()
-        silent = [asyncio.create_task(join(batches, FIRST, stream_of([], ends=False))) for _ in range(AT_ONCE_MAX)]
+        silent = [
+            asyncio.create_task(join(batches, FIRST, stream_of([], ends=False), str(user)))
+            for user in range(AT_ONCE_MAX)
+        ]
         waiting = asyncio.create_task(join(batches, FIRST, stream_of([REST])))
         await asyncio.sleep(large_batches.ARRIVAL_SECONDS_MAX - 1)
         assert not waiting.done()
@@ -115,6 +121,24 @@ def test_few_batches_are_joined_at_a_time_and_silent_clients_lose_their_turn() -
         assert all(isinstance(error, RequestTimedOutError) for error in errors)
 
     run_virtual(main)
+
+
+def test_one_user_cannot_take_all_turns_to_join_a_batch() -> None:
+    async def main(_: VirtualLoop) -> None:
+        batches = LargeBatches()
+        silent = [asyncio.create_task(join(batches, FIRST, stream_of([], ends=False), "ann")) for _ in range(9)]
+        await asyncio.sleep(1)
+        assert await asyncio.wait_for(join(batches, FIRST, stream_of([REST]), "bob"), 1) == SMALL
+        await asyncio.gather(*silent, return_exceptions=True)
+
+    run_virtual(main)
+
+
+def test_the_large_responses_of_one_user_leave_room_for_another() -> None:
+    large = LargeResponses(FakeClock())
+    while large.free_for("ann") >= 2 * len(LARGE):
+        large.hold(object(), 2 * len(LARGE), lambda: None, "ann")
+    assert large.free_for("bob") >= 4 * len(LARGE)
 
 
 class UnreadCall(Call):
@@ -135,9 +159,8 @@ def test_a_large_batch_is_read_only_when_there_is_memory_for_it() -> None:
         await send(cluster, bytearray(strange_batches.batch(records, 2, now_ms=written_ms - 1, newest=1)))
         await produce(cluster, 1, b"small")
         service, large = service_of(cluster), manager(cluster, 1).large_responses
-        expelled: list[str] = []
-        service._expel = expelled.append
-        large.free_bytes = 2 * len(LARGE)
+        expelled = service.memory.expelled
+        large.budget.limit = 2 * len(LARGE)
 
         async def fetched_bytes(call: Any, offset: int = 0, wait_ms: int = 0) -> int:
             request = FetchRequest(max_wait_ms=wait_ms, min_bytes=1, max_bytes=1000)
@@ -152,7 +175,7 @@ def test_a_large_batch_is_read_only_when_there_is_memory_for_it() -> None:
         assert await fetched_bytes(Call(), offset=2) > 0
         assert not expelled
         assert await fetched_bytes(Call(), wait_ms=UNREAD_MS_MAX + 1000) == 0
-        assert expelled == [slow.peer()] and not large.waiting
+        assert list(expelled) == [slow.peer()] and not large.waiting
 
         waiting = asyncio.ensure_future(fetched_bytes(Call(), wait_ms=60_000))
         await cluster.until(lambda: large.waiting)

@@ -21,9 +21,11 @@ from harness.identity_provider import IdentityProvider, unreachable
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, soon
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.listeners import ListenerSecurity
-from klamm.broker.rpc import login_guard, logins
+from klamm.broker.rpc import client_memory, login_guard, logins
+from klamm.broker.rpc.client_memory import GrpcMemory
 from klamm.broker.rpc.login_guard import LoginGuard
 from klamm.broker.rpc.logins import GrpcLogins
+from klamm.broker.rpc.memory_guard import MemoryGuard
 from klamm.broker.rpc.service import BrokerService
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
 from klamm.broker.security.sasl.key_set import KeySet
@@ -66,6 +68,7 @@ class Served:
         self.broker = broker
         self.address = f"localhost:{port}"
         self.seen = seen
+        self.memory: GrpcMemory
 
     def set_password(self, password: str | None, user: str = USER, salt: bytes = b"salt") -> None:
         """None removes the user."""
@@ -96,8 +99,8 @@ async def serving(folder: Path, security: ListenerSecurity, password: str | None
             login,
         )
         expelled: list[str] = []
-        guard = LoginGuard(login, expelled.append)
-        server = broker_server(guard)
+        guard = LoginGuard(login, expelled.append, service.memory.identify)
+        server = broker_server(MemoryGuard(service.memory), guard)
         add_BrokerServicer_to_server(service, server)
         tls = security.tls
         certificates = None if tls is None else tls.open()
@@ -107,6 +110,7 @@ async def serving(folder: Path, security: ListenerSecurity, password: str | None
         broker.cluster.unfence(1)
         await server.start()
         served = Served(broker, port, seen, guard, expelled)
+        served.memory = service.memory
         if password is not None:
             served.set_password(password)
         await broker.create_topic("t")
@@ -428,7 +432,7 @@ def test_a_broker_with_too_many_calls_is_asked_again(tmp_path: Path, monkeypatch
 
 def test_a_user_has_only_so_many_calls_at_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each takes memory, even if the user has no right to anything."""
-    monkeypatch.setattr(login_guard, "CALLS_PER_USER_MAX", 2)
+    monkeypatch.setattr(client_memory, "CALLS_MAX", 4)
 
     async def test(served: Served) -> None:
         async with client_channel(served.address) as channel:
@@ -439,11 +443,15 @@ def test_a_user_has_only_so_many_calls_at_a_time(tmp_path: Path, monkeypatch: py
                 await stream.write(ProduceRequest(acks=1))
                 await stream.read()
             code, details = await refusal(stub.ProduceStream(metadata=metadata).read())
-            assert code is grpc.StatusCode.UNAVAILABLE and f"2 calls of User:{USER}" in details
+            assert code is grpc.StatusCode.UNAVAILABLE and f"calls of User:{USER}" in details
             served.set_password(PASSWORD, user="eve")
-            await stub.DescribeCluster(DescribeClusterRequest(), metadata=await token_of(stub, "eve"))
+            async with client_channel(served.address, ("grpc.use_local_subchannel_pool", 1)) as own:
+                other: Any = BrokerStub(own)  # type: ignore[no-untyped-call,unused-ignore]
+                token = await token_of(other, "eve")
+                await soon(lambda: served.memory.calls.total == 2)
+                await other.DescribeCluster(DescribeClusterRequest(), metadata=token)
             streams[0].cancel()
-            await soon(lambda: served.guard._calls == {f"User:{USER}": 1})
+            await soon(lambda: served.memory.calls.total == 1)
             await stub.DescribeCluster(DescribeClusterRequest(), metadata=metadata)
 
     run(tmp_path, SASL, test)
@@ -454,21 +462,25 @@ def test_a_call_counts_until_its_client_has_taken_the_response(
     method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """gRPC holds the call until then. If it did not count, one client could use up the calls of all."""
-    monkeypatch.setattr(login_guard, "CALLS_PER_USER_MAX", 2)
-    monkeypatch.setattr(login_guard, "UNAUTHENTICATED_CALLS_MAX", 2)
+    if method == "Login":
+        monkeypatch.setattr(login_guard, "UNAUTHENTICATED_CALLS_MAX", 2)
+    else:
+        monkeypatch.setattr(client_memory, "CALLS_MAX", 4)
     first = LoginMessage("SCRAM-SHA-512", ScramLogin("SCRAM-SHA-512", "ann", "guessed").first())
 
     async def test(served: Served) -> None:
         async with client_channel(served.address) as channel:
             token = await token_of(BrokerStub(channel))  # type: ignore[no-untyped-call,unused-ignore]
-            await soon(lambda: not served.guard._calls)
+            await soon(lambda: not served.guard._calls and not served.memory.calls.total)
             path, metadata = f"/klamm.v1.Broker/{method}", first.metadata() + token
+            await channel.unary_unary("/klamm.v1.Broker/DescribeCluster")(b"", metadata=token)  # shows its user
+            await soon(lambda: not served.memory.calls.total)
             async with http2_connection(served.address, window_bytes=0) as slow:
                 for _ in range(2):
                     await slow.call(path, metadata)
                 code, _ = await refusal(channel.unary_unary(path)(b"", metadata=metadata, timeout=20))
                 assert code is grpc.StatusCode.UNAVAILABLE
-            await soon(lambda: not served.guard._calls)
+            await soon(lambda: not served.guard._calls and not served.memory.calls.total)
 
     run(tmp_path, SASL, test)
 

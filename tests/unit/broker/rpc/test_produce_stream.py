@@ -275,6 +275,24 @@ def test_a_call_of_its_own_waits_for_memory_likewise() -> None:
 
 
 @pytest.mark.usefixtures("_little_memory")
+def test_a_user_does_not_wait_behind_the_unprepared_batches_of_another() -> None:
+    async def test(cluster: ReplicaWorld) -> None:
+        await topic(cluster, "t", (1,), compression_type="gzip")
+        await topic(cluster, "plain", (1,))
+        service = service_of(cluster)
+        greedy: Any = Call()
+        other: Any = Call("ipv4:127.0.0.2:5000")
+        calls = [asyncio.ensure_future(service.Produce(large_request(n, "t", cluster), greedy)) for n in range(10)]
+        await asyncio.sleep(0.01)
+        assert not (await service.Produce(large_request(99, "plain", cluster), other)).partitions[0].error_code
+        assert not any(call.done() for call in calls)
+        await asyncio.gather(*calls)
+        assert not service.memory.unprepared.total
+
+    simulated(test)
+
+
+@pytest.mark.usefixtures("_little_memory")
 def test_a_wait_for_memory_ends_when_the_broker_stops_or_the_client_leaves() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, "t", (1,), compression_type="gzip")

@@ -6,6 +6,7 @@ import asyncio
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 from uuid import UUID
 
 import pytest
@@ -15,7 +16,7 @@ from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, 
 from harness.keyed_logs import keyed_batch
 from harness.record_batches import record_batch
 from kio.schema.errors import ErrorCode
-from klamm.broker.kafka.outbox import UnsentResponses
+from klamm.broker.access.unsent_responses import UnsentResponses
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.identifiers import BrokerId, Offset
@@ -222,7 +223,7 @@ def test_limits_of_size_but_never_less_than_a_batch(tmp_path: Path) -> None:
         assert await sizes(5 * size, LARGE, LARGE, LARGE) == [4, 1, 0]
         assert await sizes(0, LARGE, LARGE, LARGE) == [1, 0, 0]
         assert await sizes(-1, -5, -5, -5) == [1, 0, 0]
-        broker.context.unsent_responses.bytes = 1 << 40  # unread answers take all the memory that is allowed
+        broker.context.unsent_responses.total = 1 << 40  # unread answers take all the memory that is allowed
         assert await sizes(LARGE, LARGE, LARGE, LARGE) == [1, 0, 0]
 
     run(tmp_path, test)
@@ -266,7 +267,7 @@ def test_what_a_fetch_that_waited_brings_is_limited_by_what_others_have_not_read
         client.send("fetch", NEWEST, **fetch_fields(broker, {"t": {0: {}}}, wait_ms=60_000, min_bytes=1500))
         await soon(lambda: replica(broker).fetches.fetches)
         first = await fill(broker, "t", 0, b"x" * 1000)
-        broker.context.unsent_responses.bytes = 1 << 40
+        broker.context.unsent_responses.total = 1 << 40
         await fill(broker, "t", 0, b"x" * 1000)
         _, response = await client.receive()
         assert partitions_of(response)[0].records == first
@@ -277,8 +278,10 @@ def test_what_a_fetch_that_waited_brings_is_limited_by_what_others_have_not_read
 def test_clients_that_do_not_read_leave_something_for_the_others() -> None:
     unsent = UnsentResponses()
     for _ in range(20):  # each holds as much as a consumer may get
-        unsent.bytes += min(16 << 20, unsent.bytes_for_one)
-    assert unsent.bytes_for_one > 1 << 20
+        unsent.set(Mock(), "ann", min(16 << 20, unsent.bytes_for_one("ann")))
+    assert unsent.bytes_for_one("ann") > 1 << 20
+    unsent.set(Mock(), "ann", unsent.room("ann"))
+    assert unsent.bytes_for_one("ann") == 0 and unsent.bytes_for_one("bob") > 8 << 20
 
 
 def test_a_client_that_wants_more_than_it_may_have_does_not_wait_for_it(tmp_path: Path) -> None:
@@ -462,6 +465,6 @@ def test_a_fetch_that_waits_holds_no_memory_for_requests(tmp_path: Path) -> None
             fields = fetch_fields(broker, {"t": {0: {}}}, 4, wait_ms=60_000)
             client.send_body("fetch", 4, encode(request("fetch", 4, **fields)) + bytes(400_000), flexible=False)
             await soon(lambda: any(each._running for each in served.listener.limits.connections))
-            await soon(lambda: served.listener.limits._held_bytes == 0)
+            await soon(lambda: served.listener.limits.requests.total == 0)
 
     run_as_a_broker_does(main())

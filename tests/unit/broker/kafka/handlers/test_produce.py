@@ -265,7 +265,7 @@ def test_a_client_that_leaves_while_it_waits_harms_nobody(tmp_path: Path, caplog
                 assert replica is not None
                 await soon(lambda: replica.log.log_end_offset == 1)
                 assert any(each._running for each in served.listener.limits.connections)
-                await soon(lambda: served.listener.limits._held_bytes == 0)  # its bytes are in the log
+                await soon(lambda: served.listener.limits.requests.total == 0)  # its bytes are in the log
             await soon(lambda: not served.listener.limits.connections)
             broker.cluster.fence(2)
             await broker.replay()

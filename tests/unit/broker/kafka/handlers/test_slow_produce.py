@@ -160,7 +160,7 @@ def test_another_connection_is_answered_while_a_large_batch_is_compressed_again(
             await soon(gate.entered.is_set)
             await quick.call("api_versions", 0)
             assert not response.done()
-            await soon(lambda: served.listener.limits._held_bytes > len(LARGE))  # it is not in the log yet
+            await soon(lambda: served.listener.limits.requests.total > len(LARGE))  # it is not in the log yet
             gate.open()
             [outcome] = (await response)[1]
             assert outcome.error_code is ErrorCode.none

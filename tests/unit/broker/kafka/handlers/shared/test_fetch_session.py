@@ -125,7 +125,7 @@ def test_a_session_without_partitions_is_closed() -> None:
     client = Client(sessions())
     client.ask({0: outcome(5)}, wanted(0))
     assert client.ask({}, forgotten=(0,)) == []
-    assert client.session_id == 0 and len(client.sessions) == 0 and client.sessions.partition_count == 0
+    assert client.session_id == 0 and len(client.sessions) == 0 and client.sessions.budget.total == 0
 
 
 @pytest.mark.parametrize("epoch", [0, -1])
@@ -136,7 +136,7 @@ def test_a_full_request_closes_the_session_it_names(epoch: int) -> None:
     assert client.ask({1: outcome(5)}, wanted(1)) == [1]
     assert client.session_id != named
     assert (client.session_id == 0) == (epoch == -1)
-    assert client.sessions.partition_count == len(client.sessions) == (0 if epoch == -1 else 1)
+    assert client.sessions.budget.total == len(client.sessions) == (0 if epoch == -1 else 1)
 
 
 def refused(of: FetchSessions, asked: FetchRequest, version: int = 12) -> ErrorCode:
@@ -203,7 +203,7 @@ def test_a_full_cache_evicts_smaller_and_stale_sessions() -> None:
         assert not cache.context(request(session_id, 1), 12, 100_000).error
     assert open_with(2, 150_000) == 0  # smaller than either
     third = open_with(4, 150_000)
-    assert third and len(cache) == 2 and cache.partition_count == 9
+    assert third and len(cache) == 2 and cache.budget.total == 9
     assert refused(cache, request(first, 2)) is ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert open_with(1, 300_000)  # the other one has become stale
     assert refused(cache, request(second, 2)) is ErrorCode.FETCH_SESSION_ID_NOT_FOUND
@@ -239,9 +239,10 @@ class Looks(dict[int, fetch_session.FetchSession]):
 
 
 def test_there_may_be_no_sessions_at_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    for cache in (sessions(0), sessions(1)):
+    without_slots = sessions(0)
+    monkeypatch.setattr(fetch_session, "CACHED_PARTITIONS_MAX", 0)
+    for cache in (without_slots, sessions(1)):
         client = Client(cache)
-        monkeypatch.setattr(fetch_session, "CACHED_PARTITIONS_MAX", 0)
         assert client.ask({0: outcome(5)}, wanted(0)) == [0]
         assert client.session_id == 0
 
@@ -249,7 +250,7 @@ def test_there_may_be_no_sessions_at_all(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_a_partition_named_twice_counts_once() -> None:
     client = Client(sessions())
     assert client.ask({0: outcome(5)}, wanted(0), wanted(0, 9)) == [0]
-    assert client.sessions.partition_count == 1
+    assert client.sessions.budget.total == 1
 
 
 @pytest.mark.parametrize("limit", ["CACHED_PARTITIONS_MAX", "SESSION_PARTITIONS_MAX"])
@@ -261,7 +262,18 @@ def test_a_session_cannot_grow_past_what_all_or_one_may_hold(limit: str, monkeyp
     assert client.ask(outcomes, wanted(2), wanted(1)) == [2]
     grown = client.sessions.context(request(client.session_id, client.epoch, wanted(3)), client.version, 0)
     assert grown.error is ErrorCode.FETCH_SESSION_ID_NOT_FOUND
-    assert (len(client.sessions), client.sessions.partition_count) == (0, 0)
+    assert (len(client.sessions), client.sessions.budget.total) == (0, 0)
+
+
+def test_the_sessions_of_one_user_leave_partitions_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetch_session, "CACHED_PARTITIONS_MAX", 20)
+    cache, partitions = sessions(100), [wanted(number) for number in range(5)]
+
+    def opens(user: str) -> bool:
+        context = cache.context(request(0, 0, *partitions), 12, 0, user=user)
+        return bool(context.response([(each, outcome(5)) for each in partitions])[1])
+
+    assert [opens(user) for user in ("ann", "ann", "ann", "bob")] == [True, True, False, True]
 
 
 def test_names_that_no_topic_can_have_are_not_kept() -> None:
@@ -272,4 +284,4 @@ def test_names_that_no_topic_can_have_are_not_kept() -> None:
     client = Client(cache)
     client.ask({0: outcome(5)}, wanted(0, topic="x" * 249))
     context = cache.context(request(client.session_id, client.epoch, wanted(1, topic="x" * 250)), 12, 0)
-    assert context.error is ErrorCode.FETCH_SESSION_ID_NOT_FOUND and cache.partition_count == 1
+    assert context.error is ErrorCode.FETCH_SESSION_ID_NOT_FOUND and cache.budget.total == 1

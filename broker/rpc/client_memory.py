@@ -1,0 +1,171 @@
+"""What the connections at the gRPC port hold: calls, their requests, and unread responses.
+
+gRPC accepts responses whether or not the client reads them. So a connection with too many unread ones must wait before
+the next one is read from the log, and so must a user. `memory_guard.py` counts calls and messages, and
+`connection_watch.py` what is still arriving.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+from weakref import WeakValueDictionary
+
+from ...cluster.security.acls import normal_host
+from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
+from ...transport.budget import Budget
+from ...transport.channels import CLIENT_CALLS_MAX
+from ..access.unsent_responses import UnsentResponses
+from ..replication.large_responses import UNREAD_MS_MAX, LargeResponses
+from ..replication.slow_appends import UNPREPARED_BYTES_MAX
+from .peer import peer_address
+
+CALLS_MAX: Final = CLIENT_CALLS_MAX // 2
+"""gRPC's own limit is higher, because it refuses everybody alike."""
+REQUEST_BYTES_MAX: Final = 8 * GRPC_MESSAGE_BYTES_MAX
+UNREAD_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX // 2
+"""A connection may have this much and one more response with records unread."""
+COPIES: Final = 3
+"""gRPC keeps about this many of each response."""
+_LOOK_SECONDS: Final = 0.05
+
+
+class GrpcMemory:
+    """One per broker. Lives on one event loop."""
+
+    def __init__(self, large: LargeResponses, responses: UnsentResponses | None = None) -> None:
+        self.large: Final = large
+        self.responses: Final = responses or UnsentResponses()
+        self.calls: Final = Budget("grpc_calls", CALLS_MAX, close=GrpcConnection.abort)
+        self.requests: Final = Budget("grpc_requests", REQUEST_BYTES_MAX, close=GrpcConnection.abort)
+        self.unprepared: Final = Budget[object]("grpc_unprepared_batches", 2 * UNPREPARED_BYTES_MAX)
+        self.connections: Final[dict[str, GrpcConnection]] = {}  # by peer; `ConnectionWatch` removes them
+        self.expelled: Final[dict[str, str]] = {}  # peers that `ConnectionWatch` must disconnect, with the reasons
+        self.turns: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # of users who must wait
+
+    def of(self, peer: str) -> GrpcConnection:
+        """The connection that gRPC calls `peer`."""
+        connection = self.connections.get(peer)
+        if connection is None:
+            connection = self.connections[peer] = GrpcConnection(self, peer)
+        return connection
+
+    def identify(self, peer: str, user: str) -> None:
+        """What a connection holds counts for the user of its last call, and before that for its address."""
+        self.of(peer).user = user
+
+    def expel(self, peer: str) -> None:
+        self.of(peer).abort("it keeps calls open although their login has ended")
+
+
+class GrpcConnection:
+    """Implements `gateway.memory.Memory`. The limits hold only if nothing is awaited between `admit` and `hold`."""
+
+    def __init__(self, memory: GrpcMemory, peer: str) -> None:
+        host, port = peer_address(peer)
+        self.peer: Final = peer
+        self.address: Final = normal_host(host), port
+        self.user = self.address[0]
+        self.is_expelled = False
+        self.explained_bytes = 0  # of what its socket has received since `ConnectionWatch` last looked
+        self._memory = memory
+        self._unread_bytes = 0  # of records
+        self._waiting: dict[asyncio.Future[None], None] = {}
+        self._read_at = 0.0
+
+    def abort(self, reason: str) -> None:
+        """Has the connection closed, which takes a moment. The socket for local operators has no port, and stays."""
+        if self.address[1]:
+            self.is_expelled = True
+            self._memory.expelled[self.peer] = reason
+
+    def idle_since(self) -> float:
+        return self._read_at
+
+    def count_unsent(self, change: int) -> None:
+        """Adds to the memory that its unread responses take."""
+        responses = self._memory.responses
+        if change < 0 or not responses.amount_of(self):
+            self._read_at = asyncio.get_running_loop().time()
+        if change < 0 or not self.is_expelled:
+            responses.add(self, self.user, change)
+            responses.shed_soon()
+
+    @property
+    def is_full(self) -> bool:
+        return self._unread_bytes >= UNREAD_BYTES_MAX or self.is_expelled or self._is_user_full()
+
+    def _is_user_full(self) -> bool:
+        responses = self._memory.responses
+        return responses.held_by(self.user) > 0 and responses.room(self.user) < COPIES * USUAL_BATCH_BYTES_MAX
+
+    async def admit(self) -> None:
+        """Returns once the connection and its user may have another response with records."""
+        while self.is_full:
+            if self._unread_bytes < UNREAD_BYTES_MAX and not self.is_expelled:
+                await self._wait_for_user()
+                continue
+            future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._waiting[future] = None
+            try:
+                await future
+            finally:
+                self._waiting.pop(future, None)
+
+    async def _wait_for_user(self) -> None:
+        """A connection that does not read must not stop the user's others forever, so it is closed after a while."""
+        responses, now_s = self._memory.responses, asyncio.get_running_loop().time
+        responses.report("paused", self.user)
+        async with self._memory.turns.setdefault(self.user, asyncio.Lock()):  # so that only one call keeps looking
+            while self._is_user_full():
+                slowest = min(responses.holders_of(self.user), key=lambda each: each.idle_since())
+                if now_s() - slowest.idle_since() > UNREAD_MS_MAX / 1000:
+                    responses.close(slowest)
+                await asyncio.sleep(_LOOK_SECONDS)
+
+    async def until_free(self, size_bytes: int) -> None:
+        """Returns when a response of this size may be made."""
+        large = self._memory.large
+        await self.admit()
+        while size_bytes > max(USUAL_BATCH_BYTES_MAX, large.free_for(self.user) - large.reserved_bytes):
+            large.make_room(self.user)
+            await asyncio.sleep(_LOOK_SECONDS)
+            await self.admit()
+
+    def reserve(self, size_bytes: int) -> Callable[[], None]:
+        """Counts a response that is not there yet. Call the result once, when it has arrived or will not."""
+        large_bytes = COPIES * size_bytes if size_bytes > USUAL_BATCH_BYTES_MAX else 0
+        self._count(size_bytes, 1)
+        self._memory.large.reserved_bytes += large_bytes
+
+        def release() -> None:
+            self._count(size_bytes, -1)
+            self._memory.large.reserved_bytes -= large_bytes
+
+        return release
+
+    def hold(self, size_bytes: int) -> Callable[[], None]:
+        """Counts the records of a response. Call the result once, when it has been sent or its connection is gone."""
+        self._count(size_bytes, 1)
+        key = object()
+        if size_bytes > USUAL_BATCH_BYTES_MAX:
+            disconnect = partial(self.abort, "it does not read a large response, and others wait for memory")
+            self._memory.large.hold(key, COPIES * size_bytes, disconnect, self.user)
+
+        def release() -> None:
+            self._count(size_bytes, -1)
+            self._memory.large.release(key)
+
+        return release
+
+    def _count(self, size_bytes: int, sign: int) -> None:
+        """Counts one copy of the records; `MemoryGuard` counts the others. Large ones have a limit of their own."""
+        self._unread_bytes += sign * size_bytes
+        self.count_unsent(sign * min(size_bytes, USUAL_BATCH_BYTES_MAX))
+        if sign < 0:  # the waiting calls check again, in order
+            waiting, self._waiting = self._waiting, {}
+            for future in waiting:
+                if not future.done():
+                    future.set_result(None)

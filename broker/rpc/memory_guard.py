@@ -1,0 +1,141 @@
+"""The first interceptor at the gRPC port: counts each call and its messages against the budgets of its user.
+
+gRPC has received a request before the broker sees it, so waiting would free nothing: one that does not fit is refused.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from typing import Any, Final, NamedTuple
+
+import grpc
+import grpc.aio
+
+from ...proto.errors import ThrottlingQuotaExceededError
+from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
+from ...transport.ended_calls import end_call, read_single
+from .client_memory import COPIES, GrpcConnection, GrpcMemory
+from .errors import Context, abort_with
+
+SMALL_BYTES_MAX: Final = 4096
+"""Smaller messages are part of what a call costs. So a user whose share is used up can still send heartbeats."""
+_CALL_OVERHEAD_BYTES: Final = 1024
+_MESSAGE_OVERHEAD_BYTES: Final = 192
+_BYTES_PER_OVERHEAD_BYTE: Final = 256
+"""What a socket receives besides messages: headers, the frames of HTTP/2 and TLS, and the updates of windows."""
+_PRODUCE_STREAM: Final = "/klamm.v1.Broker/ProduceStream"
+_OF_NODES: Final = ("/klamm.v1.Forwarding/", "/klamm.v1.Replication/")
+"""In a cluster without security, other brokers call these at the port for clients. They are never refused."""
+
+
+class _Method(NamedTuple):
+    handler: Any
+    behaviour: Callable[..., Any]
+    is_generator: bool
+    is_limited: bool
+    keeps_requests: bool  # until the call ends; otherwise each only until the next is read
+
+
+class MemoryGuard(grpc.aio.ServerInterceptor):
+    """Serves every request as a stream, so that it is read only when its call has been counted."""
+
+    def __init__(self, memory: GrpcMemory) -> None:
+        self._memory = memory
+        self._methods: dict[str, _Method] = {}
+
+    async def intercept_service(
+        self,
+        continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],
+        handler_call_details: grpc.HandlerCallDetails,
+    ) -> grpc.RpcMethodHandler[Any, Any] | None:
+        name = handler_call_details.method
+        method = self._methods.get(name)
+        if method is None:
+            handler: Any = await continuation(handler_call_details)
+            if handler is None:
+                return None
+            behaviour = handler.unary_unary or handler.stream_unary or handler.unary_stream or handler.stream_stream
+            is_generator, is_limited = inspect.isasyncgenfunction(behaviour), not name.startswith(_OF_NODES)
+            method = _Method(handler, behaviour, is_generator, is_limited, name != _PRODUCE_STREAM)
+            self._methods[name] = method
+        call = _Call(self._memory, method)
+        if method.handler.response_streaming:
+            return grpc.stream_stream_rpc_method_handler(call.serve, call.decode, call.encode)
+        return grpc.stream_unary_rpc_method_handler(call.serve, call.decode, call.encode)
+
+
+class _Call:
+    __slots__ = ("_connection", "_has_ended", "_memory", "_method", "_request_bytes", "_response_bytes")
+
+    def __init__(self, memory: GrpcMemory, method: _Method) -> None:
+        self._memory = memory
+        self._method = method
+        self._request_bytes = 0
+        self._response_bytes = 0
+        self._has_ended = False
+        self._connection: GrpcConnection
+
+    async def serve(self, _: object, context: Context) -> Any:
+        method, calls = self._method, self._memory.calls
+        connection = self._connection = self._memory.of(context.peer())
+        connection.explained_bytes += _CALL_OVERHEAD_BYTES
+        if not method.is_limited:
+            calls.add(connection, connection.user, 1)
+        elif connection.is_expelled or not calls.take(connection, connection.user, 1):
+            message = f"too many calls of {connection.user} are under way; try again"
+            await end_call(context, grpc.StatusCode.UNAVAILABLE, message)
+        # gRPC holds a call until its client has taken the response. The stubs require a class, but any function works.
+        context.add_done_callback(self._end)  # type: ignore[arg-type]
+        try:
+            request = self._requests(context) if method.handler.request_streaming else await read_single(context)
+            if not method.is_generator:
+                return await method.behaviour(request, context)
+            async for response in method.behaviour(request, context):
+                await context.write(response)
+        except ThrottlingQuotaExceededError as error:
+            await abort_with(context, error)
+
+    async def _requests(self, context: Context) -> AsyncGenerator[Any]:
+        while (request := await context.read()) is not grpc.aio.EOF:
+            yield request
+            del request  # an idle stream must not keep its last one
+            if self._request_bytes and not self._method.keeps_requests:
+                self._release_request()
+
+    def decode(self, data: bytes) -> Any:
+        """:raises ThrottlingQuotaExceededError: the request does not fit into the share of its user"""
+        size, connection = len(data), self._connection
+        connection.explained_bytes += size + size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
+        if size > SMALL_BYTES_MAX and size > self._request_bytes and self._method.is_limited and not self._has_ended:
+            if not self._memory.requests.take(connection, connection.user, size - self._request_bytes):
+                del data  # the traceback would keep it
+                held = f"the requests of {connection.user} take too much memory at this broker"
+                raise ThrottlingQuotaExceededError(f"nothing was done: {held}; try again when some have ended")
+            self._request_bytes = size
+        deserialize = self._method.handler.request_deserializer
+        return data if deserialize is None else deserialize(data)
+
+    def encode(self, response: Any) -> bytes:
+        """Counts a response until the next one, because gRPC keeps it for so long."""
+        handler = self._method.handler
+        data: bytes = response if handler.response_serializer is None else handler.response_serializer(response)
+        size = len(data)
+        self._connection.explained_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
+        if (size > SMALL_BYTES_MAX or self._response_bytes) and self._method.is_limited and not self._has_ended:
+            counted = min(size, USUAL_BATCH_BYTES_MAX) * (1 if handler.response_streaming else COPIES - 1)
+            self._connection.count_unsent(counted - self._response_bytes)
+            self._response_bytes = counted
+        return data
+
+    def _release_request(self) -> None:
+        self._memory.requests.add(self._connection, self._connection.user, -self._request_bytes)
+        self._request_bytes = 0
+
+    def _end(self, _: object) -> None:
+        self._has_ended = True
+        self._memory.calls.add(self._connection, self._connection.user, -1)
+        if self._request_bytes:
+            self._release_request()
+        if self._response_bytes:
+            self._connection.count_unsent(-self._response_bytes)

@@ -1,0 +1,235 @@
+"""What gRPC clients can make a broker hold: a real server with methods that do nothing, and hostile clients."""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack
+from typing import Any, ClassVar
+
+import grpc
+import pytest
+from harness.fake_clock import FakeClock
+from harness.http2_connection import http2_connection
+from harness.kafka_listener import soon
+from harness.virtual_loop import VirtualLoop, run_virtual
+from klamm.broker.listeners import GrpcLimits
+from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
+from klamm.broker.rpc.client_memory import UNREAD_BYTES_MAX, GrpcMemory
+from klamm.broker.rpc.connection_watch import ConnectionWatch, local_addresses
+from klamm.broker.rpc.memory_guard import MemoryGuard
+from klamm.broker.rpc.produce_stream import ProduceStream
+from klamm.proto.broker_pb2 import ProduceRequest, ProduceResponse
+from klamm.transport.channels import broker_server, client_channel, open_port
+
+ECHO, WAIT, LARGE, STREAM = (f"/klamm.v1.Broker/{name}" for name in ("Echo", "Wait", "Large", "ProduceStream"))
+OTHER = "127.0.0.2"
+
+
+class Request:
+    def __init__(self, _: bytes) -> None:
+        Served.requests.add(self)
+
+
+class Served:
+    requests: ClassVar[weakref.WeakSet[Request]] = weakref.WeakSet()  # of streams
+
+    def __init__(self) -> None:
+        self.memory = GrpcMemory(LargeResponses(FakeClock()))
+        self.watch = ConnectionWatch(GrpcLimits(), self.memory, has_logins=False)
+        self.exits = AsyncExitStack()
+        self.port = 0
+
+    async def channel(self) -> Any:
+        return await self.exits.enter_async_context(client_channel(f"127.0.0.1:{self.port}"))
+
+    async def by_hand(self) -> Any:
+        connection = http2_connection(f"127.0.0.1:{self.port}", window_bytes=0, source=OTHER)
+        return await self.exits.enter_async_context(connection)
+
+    async def look(self) -> None:
+        await self.watch.look(await local_addresses("127.0.0.1", self.port), 0.0)
+
+
+def run(test: Callable[[Served], Awaitable[None]]) -> None:
+    async def echo(request: bytes, _: Any) -> bytes:
+        return request
+
+    async def wait(*_: Any) -> None:
+        await asyncio.Event().wait()
+
+    async def large(*_: Any) -> bytes:
+        return bytes(100_000)
+
+    async def stream(requests: AsyncIterator[Request], _: Any) -> AsyncIterator[bytes]:
+        async for request in requests:
+            del request
+            yield b""
+
+    async def main() -> None:
+        served = Served()
+        server = broker_server(MemoryGuard(served.memory))
+        methods: Any = {
+            each.__name__.title(): grpc.unary_unary_rpc_method_handler(each) for each in (echo, wait, large)
+        }
+        methods["ProduceStream"] = grpc.stream_stream_rpc_method_handler(stream, Request)
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("klamm.v1.Broker", methods)])
+        served.port = open_port(server, "127.0.0.1:0")
+        await server.start()
+        try:
+            async with served.exits, asyncio.timeout(60):
+                await test(served)
+            await soon(lambda: not served.memory.calls.total)
+            assert not served.memory.requests.total and not served.memory.responses.total
+        finally:
+            await server.stop(0)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("path", [ECHO, STREAM])
+def test_the_connection_with_the_most_unfinished_requests_is_closed(path: str) -> None:
+    async def test(served: Served) -> None:
+        served.watch.arriving.limit = 100_000
+        echo = (await served.channel()).unary_unary(ECHO)
+        greedy, modest = await served.by_hand(), await served.by_hand()
+        for connection in (greedy, greedy, greedy, modest):
+            connection.begin(path, (), 1_000_000, bytes(16_000))
+        await echo(bytes(500_000))
+        await soon(lambda: served.memory.calls.total == 4)
+        while not served.watch.arriving.actions:
+            await served.look()
+        await soon(lambda: served.memory.calls.total == 1)
+        assert served.watch.arriving.held_by(OTHER) < 16_000 and not served.watch.arriving.held_by("127.0.0.1")
+        await served.look()
+        assert len(served.memory.connections) == 2
+
+    run(test)
+
+
+@pytest.mark.slow
+def test_requests_that_have_arrived_do_not_count_as_arriving() -> None:
+    async def test(served: Served) -> None:
+        channel = await served.channel()
+        stream = channel.stream_stream(STREAM)()
+        for size in (*300 * [0], *20 * [1_000_000]):
+            await stream.write(bytes(size))
+            await stream.read()
+            await channel.unary_unary(ECHO)(bytes(size))
+        await served.look()
+        assert served.watch.places.total == 1 and not served.watch.arriving.total
+
+    run(test)
+
+
+def test_a_user_whose_waiting_requests_use_up_its_share_is_refused_further_large_ones() -> None:
+    async def test(served: Served) -> None:
+        served.memory.requests.limit = 50_000
+        channel = await served.channel()
+        waiting = [channel.unary_unary(WAIT)(bytes(12_000)) for _ in range(2)]
+        await soon(lambda: served.memory.requests.total == 24_000)
+        with pytest.raises(grpc.aio.AioRpcError) as refused:
+            await channel.unary_unary(ECHO)(bytes(12_000))
+        assert refused.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+        await channel.unary_unary(ECHO)(b"a heartbeat")
+        await (await served.by_hand()).call(ECHO, (), bytes(12_000))
+        assert served.memory.requests.held_by(OTHER) == 12_000
+        waiting[0].cancel()
+        await soon(lambda: served.memory.requests.held_by("127.0.0.1") == 12_000)
+
+    run(test)
+
+
+def test_an_idle_produce_stream_keeps_no_request() -> None:
+    async def test(served: Served) -> None:
+        stream = (await served.channel()).stream_stream(STREAM)()
+        await stream.write(bytes(100_000))
+        await stream.read()
+        await soon(lambda: not served.memory.requests.total and not served.requests)
+
+    run(test)
+
+
+def test_unread_responses_of_any_method_count_over_all_connections_of_a_user() -> None:
+    async def test(served: Served) -> None:
+        served.memory.responses.limit = 1_000_000
+        for _ in range(5):
+            await (await served.by_hand()).call(LARGE, ())
+        await soon(lambda: served.memory.responses.actions["closed"] == 2)
+        await served.look()
+        await soon(lambda: served.memory.calls.total == 3)
+        assert len(await (await served.channel()).unary_unary(LARGE)(b"")) == 100_000
+
+    run(test)
+
+
+def test_the_responses_that_wait_in_a_produce_stream_count() -> None:
+    async def main() -> None:
+        changes: list[int] = []
+
+        async def requests() -> AsyncIterator[ProduceRequest]:
+            for _ in range(3):
+                request = ProduceRequest()
+                request.partitions.add(topic="x" * 100_000)
+                yield request
+
+        unused: Any = None
+        stream = ProduceStream(
+            check=lambda _: None,
+            admit=lambda _: None,
+            join=unused,
+            start=lambda _: asyncio.sleep(0, []),
+            response=lambda *_: ProduceResponse(),
+            in_flight_max=9,
+            count_unsent=changes.append,
+        )
+        await stream.read(requests())
+        assert sum(changes) > 300_000
+        assert len([each async for each in stream.responses()]) == 3 and not sum(changes)
+
+    asyncio.run(main())
+
+
+def test_a_connection_waits_while_its_responses_are_unread_and_others_do_not() -> None:
+    async def main(_: VirtualLoop) -> None:
+        memory = GrpcMemory(LargeResponses(FakeClock()))
+        slow, served, releases = memory.of("ipv4:127.0.0.1:1"), list[int](), list[Callable[[], None]]()
+
+        async def ask(number: int) -> None:
+            await slow.admit()
+            releases.append(slow.hold(UNREAD_BYTES_MAX * 6 // 10))
+            served.append(number)
+
+        tasks = [asyncio.create_task(ask(number)) for number in range(6)]
+        await asyncio.sleep(1)
+        assert served == [0, 1]
+        await asyncio.wait_for(memory.of("ipv4:127.0.0.1:2").admit(), 1)
+        releases.pop()()
+        await asyncio.sleep(1)
+        assert served == [0, 1, 2]
+        tasks[3].cancel()
+        releases.pop()()
+        releases.pop()()
+        await asyncio.wait(tasks)
+        assert served == [0, 1, 2, 4, 5]
+
+    run_virtual(main)
+
+
+def test_a_user_with_many_unread_responses_waits_and_in_the_end_loses_its_slowest_connection() -> None:
+    async def main(_: VirtualLoop) -> None:
+        memory = GrpcMemory(LargeResponses(FakeClock()))
+        port = 1
+        while not (connection := memory.of(f"ipv4:127.0.0.1:{port}")).is_full:
+            connection.hold(UNREAD_BYTES_MAX)
+            await asyncio.sleep(0.01)
+            port += 1
+        waiting = asyncio.create_task(connection.admit())
+        await asyncio.wait_for(memory.of(f"ipv4:{OTHER}:1").admit(), 1)
+        await asyncio.sleep(UNREAD_MS_MAX / 1000 - 1)
+        assert not waiting.done() and not memory.expelled
+        await waiting
+        assert list(memory.expelled) == ["ipv4:127.0.0.1:1"]
+
+    run_virtual(main)

@@ -1,0 +1,169 @@
+"""Limits what the clients of the registry and of the console can make them hold: connections, bodies and responses."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from operator import attrgetter
+from typing import Any, Final
+
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from .budget import Budget
+
+CLIENT: Final = "klamm.client"
+"""The ASGI scope key that identifies the client: its user, or else its address. Limits apply per client."""
+EXCHANGE: Final = "klamm.exchange"
+"""The ASGI scope key of the request's `Exchange`."""
+BYTES_MAX: Final = 128 * 1024 * 1024
+"""For all bodies of requests, and again for all responses."""
+PIECE_BYTES: Final = 64 * 1024
+"""A response is written in such pieces, each when the client has taken the last. A transport with TLS would otherwise
+encrypt all of it at once, and not say how much still waits."""
+
+
+class HttpLimits:
+    """The budgets of one server."""
+
+    def __init__(self, connections_max: int) -> None:
+        abort = HttpConnection.abort
+        self.connections = Budget(
+            "http_connections", connections_max, factor=9, close=abort, order=attrgetter("is_busy")
+        )
+        self.requests = Budget("http_requests", BYTES_MAX, close=abort)
+        self.responses = Budget("http_responses", BYTES_MAX, close=abort, order=attrgetter("read_at"))
+
+    def protocol(self) -> type[asyncio.Protocol]:
+        """For the option `http` of uvicorn's own server."""
+        limits = self
+
+        class LimitedProtocol(H11Protocol):
+            def connection_made(self, transport: Any) -> None:
+                super().connection_made(transport)
+                self._counted = HttpConnection(limits, self.client[0] if self.client else "", transport.abort)
+                self.app = self._counted.limited(self.app, transport)
+                self._counted.opened()
+
+            def connection_lost(self, exc: Exception | None) -> None:
+                super().connection_lost(exc)
+                self._counted.closed()
+
+        return LimitedProtocol
+
+
+class HttpConnection:
+    """It counts for its address until a request has shown who the user is."""
+
+    def __init__(self, limits: HttpLimits, host: str, close: Callable[[], None]) -> None:
+        self.limits: Final = limits
+        self.user = host
+        self.is_busy = False
+        self.is_closed = False
+        self.read_at = 0.0  # when the client last took a piece of a response
+        self._close = close
+
+    def opened(self) -> None:
+        """Counts the connection. If there are too many, the user with the most loses one, preferably an idle one."""
+        was_busy, self.is_busy = self.is_busy, True  # a newcomer is the last to go
+        self.limits.connections.set(self, self.user, 1)
+        self.limits.connections.shed()
+        self.is_busy = was_busy
+
+    def closed(self) -> None:
+        self.is_closed = True
+        self.limits.connections.release(self)
+
+    def abort(self, reason: str = "") -> None:
+        self.closed()
+        self._close()
+
+    def limited(
+        self, app: ASGIApp, transport: asyncio.Transport, on_read: Callable[[], None] = lambda: None
+    ) -> ASGIApp:
+        """Returns the application with the limits of this connection. `on_read` is called when the client has taken a
+        piece of a large response.
+        """
+        transport.set_write_buffer_limits(high=PIECE_BYTES)
+
+        async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+            exchange = scope[EXCHANGE] = Exchange(self, transport, scope, receive, send, on_read)
+            self.is_busy = True
+            try:
+                await app(scope, exchange.receive, exchange.send)
+            finally:
+                self.is_busy = False
+                del scope[EXCHANGE]  # a cycle would keep the response until the next garbage collection
+                exchange.end()
+
+        return serve
+
+
+class Exchange:
+    """A request and its response. What it takes counts until its handler ends, even if the client has left."""
+
+    def __init__(
+        self,
+        connection: HttpConnection,
+        transport: asyncio.Transport,
+        scope: Scope,
+        receive: Receive,
+        send: Send,
+        on_read: Callable[[], None],
+    ) -> None:
+        self._on_read = on_read
+        self.connection: Final = connection
+        self.transport: Final = transport
+        self._scope = scope
+        self._receive = receive
+        self._send = send
+        self._taken: list[tuple[Budget[HttpConnection], int]] = []
+
+    def take(self, budget: Budget[HttpConnection], amount: int) -> bool:
+        """Takes something from a budget for the rest of the request. False if the user has no room for it."""
+        if not budget.take(self.connection, self._user(), amount):
+            return False
+        self._taken.append((budget, amount))
+        return True
+
+    def end(self) -> None:
+        for budget, amount in self._taken:
+            budget.add(self.connection, self.connection.user, -amount)
+
+    async def receive(self) -> Message:
+        self._user()
+        message = await self._receive()
+        size = len(message.get("body", b""))
+        if size and not self.take(self.connection.limits.requests, size):
+            self.connection.abort()
+            return {"type": "http.disconnect"}
+        return message
+
+    async def send(self, message: Message) -> None:
+        connection, body, user = self.connection, message.get("body", b""), self._user()
+        if len(body) <= PIECE_BYTES:
+            await self._send(message)
+            return
+        responses, connection.read_at = connection.limits.responses, time.monotonic()
+        responses.set(connection, user, min(len(body), responses.limit // 4))  # any one response may be sent
+        responses.shed()
+        try:
+            for start in range(0, len(body), PIECE_BYTES):
+                if connection.is_closed:
+                    await asyncio.sleep(0)  # until uvicorn knows it too, and ignores the rest
+                    return
+                more = message.get("more_body", False) or start + PIECE_BYTES < len(body)
+                await self._send({**message, "body": body[start : start + PIECE_BYTES], "more_body": more})
+                connection.read_at = time.monotonic()
+                self._on_read()
+        finally:
+            responses.release(connection)
+
+    def _user(self) -> str:
+        connection = self.connection
+        user: str = self._scope.get(CLIENT, connection.user)
+        if user != connection.user and not connection.is_closed:
+            connection.user = user
+            connection.opened()
+        return connection.user
