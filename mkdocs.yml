@@ -107,6 +107,7 @@ nav:
           - security/index.md
           - security/client-logins.md
           - security/access.md
+          - security/memory.md
   - Reference:
       - reference/commands.md
       - reference/sdk.md

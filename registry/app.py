@@ -159,10 +159,8 @@ async def _respond(
         headers.append((b"content-length", b"%d" % len(body)))
     await send({"type": "http.response.start", "status": 200 if headers else 204, "headers": headers})
     await send({"type": "http.response.body", "body": body or b"", "more_body": has_more})
-    while has_more:
+    while has_more and not (EXCHANGE in scope and scope[EXCHANGE].transport.is_closing()):
         await asyncio.sleep(0)  # other requests get their turn
-        if EXCHANGE in scope and scope[EXCHANGE].connection.is_closed:
-            return
         body, has_more = await anext(rest)
         await send({"type": "http.response.body", "body": body, "more_body": has_more})
 

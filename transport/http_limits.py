@@ -137,21 +137,21 @@ class Exchange:
         size = len(message.get("body", b""))
         if size and not self.take(self.connection.limits.requests, size):
             self.connection.abort()
-            return {"type": "http.disconnect"}
+            return await self._disconnect()
         return message
 
     async def send(self, message: Message) -> None:
         connection, body, user = self.connection, message.get("body", b""), self._user()
-        if len(body) <= PIECE_BYTES:
+        if len(body) <= PIECE_BYTES and not connection.is_closed:
             await self._send(message)
             return
         responses, connection.read_at = connection.limits.responses, time.monotonic()
         responses.set(connection, user, min(len(body), responses.limit // 4))  # any one response may be sent
         responses.shed()
         try:
-            for start in range(0, len(body), PIECE_BYTES):
+            for start in range(0, max(len(body), 1), PIECE_BYTES):
                 if connection.is_closed:
-                    await asyncio.sleep(0)  # until uvicorn knows it too, and ignores the rest
+                    await self._disconnect()
                     return
                 more = message.get("more_body", False) or start + PIECE_BYTES < len(body)
                 await self._send({**message, "body": body[start : start + PIECE_BYTES], "more_body": more})
@@ -159,6 +159,12 @@ class Exchange:
                 self._on_read()
         finally:
             responses.release(connection)
+
+    async def _disconnect(self) -> Message:
+        """Waits until uvicorn knows that the connection is closed. It would log a response that is missing before."""
+        while (message := await self._receive())["type"] != "http.disconnect":
+            pass
+        return message
 
     def _user(self) -> str:
         connection = self.connection

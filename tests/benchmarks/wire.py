@@ -48,7 +48,7 @@ def frame(api: str, version: int, /, **fields: object) -> bytes:
 
 def receive(connection: socket.socket, api: str, version: int) -> Any:
     """Reads and decodes one response. :raises OSError: the connection has closed."""
-    return decode_response(api, version, _read_frame(connection)[8:])
+    return decode_response(api, version, read_frame(connection)[8:])
 
 
 def call(connection: socket.socket, api: str, version: int, /, **fields: object) -> Any:
@@ -57,7 +57,8 @@ def call(connection: socket.socket, api: str, version: int, /, **fields: object)
     return receive(connection, api, version)
 
 
-def _read_frame(connection: socket.socket) -> bytes:
+def read_frame(connection: socket.socket) -> bytes:
+    """Reads one response with its size. :raises OSError: the connection has closed."""
     data, size = b"", 4
     while len(data) < size:
         if not (more := connection.recv(size - len(data))):
@@ -95,7 +96,7 @@ def one_record_requests(leaders: Sequence[tuple[Address, int]], topic: str, coun
             connection = stack.enter_context(connect(address))
             frames[connection] = _produce_frame([(topic, partition)], b"x" * 100, 1)
             connection.sendall(frames[connection])
-            response = _read_frame(connection)
+            response = read_frame(connection)
             if decode_response("produce", PRODUCE_VERSION, response[8:]).responses[0].partition_responses[0].error_code:
                 raise ClientError(f"the first record for {topic}-{partition} was refused")
             connection.settimeout(None)  # with a timeout, each read and write would need another system call

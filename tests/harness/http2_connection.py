@@ -21,6 +21,19 @@ def settings(window_bytes: int = 65_535) -> bytes:
     return _frame(_SETTINGS, 0, 0, struct.pack(">HI", _INITIAL_WINDOW_SIZE, window_bytes))
 
 
+def headers_frame(stream: int, path: str, metadata: Iterable[tuple[str, str | bytes]]) -> bytes:
+    """What opens a call."""
+    own = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "test"}
+    fields = (*own.items(), ("te", "trailers"), ("content-type", "application/grpc"), *metadata)
+    return _frame(
+        _HEADERS, _END_HEADERS, stream, b"".join(b"\0" + _text(name) + _text(value) for name, value in fields)
+    )
+
+
+def data_frame(stream: int, data: bytes, flags: int = 0) -> bytes:
+    return _frame(_DATA, flags, stream, data)
+
+
 class Http2Connection:
     """Without TLS."""
 
@@ -39,11 +52,8 @@ class Http2Connection:
     ) -> None:
         """Opens a call, and sends up to 16,000 bytes of a request of this size."""
         self._stream += 2
-        own = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "test"}
-        fields = (*own.items(), ("te", "trailers"), ("content-type", "application/grpc"), *metadata)
-        headers = b"".join(b"\0" + _text(name) + _text(value) for name, value in fields)
-        self._writer.write(_frame(_HEADERS, _END_HEADERS, self._stream, headers))
-        self._writer.write(_frame(_DATA, flags, self._stream, struct.pack(">BI", 0, size) + beginning))
+        self._writer.write(headers_frame(self._stream, path, metadata))
+        self._writer.write(data_frame(self._stream, struct.pack(">BI", 0, size) + beginning, flags))
 
     async def wait_for(self, wanted: int) -> None:
         """Skips frames up to one of this type."""
@@ -77,5 +87,5 @@ def _frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
 def _text(value: str | bytes) -> bytes:
     """A short literal of HPACK. gRPC wants bytes in Base64."""
     data = base64.b64encode(value) if isinstance(value, bytes) else value.encode()
-    assert len(data) < 127
-    return bytes([len(data)]) + data
+    assert len(data) < 255
+    return bytes([len(data)] if len(data) < 127 else [127, len(data) - 127]) + data

@@ -186,7 +186,9 @@ def test_the_responses_that_wait_in_a_produce_stream_count() -> None:
         )
         await stream.read(requests())
         assert sum(changes) > 300_000
-        assert len([each async for each in stream.responses()]) == 3 and not sum(changes)
+        assert len([each async for each in stream.responses()]) == 3 and sum(changes) < 200_000
+        stream.close()
+        assert not sum(changes)
 
     asyncio.run(main())
 

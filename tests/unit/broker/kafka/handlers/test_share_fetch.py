@@ -20,6 +20,7 @@ from klamm.broker.security.authorizer import Authorization
 from klamm.broker.shares.delivery import FetchLimits
 from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.cluster.security.acls import Operation, ResourceType
+from klamm.proto.errors import ErrorCode as Refused
 from klamm.proto.identifiers import TopicIdPartition
 from unit.broker.kafka.handlers.test_fetch import partitions_of
 from unit.broker.kafka.test_throttling import EVERYBODY, limit
@@ -308,3 +309,21 @@ async def test_a_new_session_does_not_end_that_of_another_client(it: ShareLeader
     async with listening(it) as served, member_of(it, served, "a") as other:
         assert (await other.fetch()).error_code is ErrorCode.group_authorization_failed
     assert not owner.is_closed
+
+
+@with_share_leader()
+async def test_one_user_cannot_take_all_share_sessions(it: ShareLeader) -> None:
+    it.share_manager.sessions.limit = 20
+    opened = [it.share_manager.open(GROUP, str(number), "User:ann") for number in range(20)]
+    assert opened.count(Refused.SHARE_SESSION_LIMIT_REACHED) == 2
+    async with listening(it) as served, member_of(it, served):
+        assert it.share_manager.sessions.held_by("127.0.0.1") == 1
+
+
+@with_share_leader()
+async def test_the_share_sessions_of_a_user_have_only_so_many_partitions(it: ShareLeader) -> None:
+    async with listening(it) as served, member_of(it, served) as first, served.client() as client:
+        budget = served.listener.broker.share_sessions.budget
+        budget.limit = 2
+        refused = await Member(client, first.partition, "b", 2).fetch(max_wait=timedelta(0))
+        assert refused.error_code == ErrorCode.share_session_limit_reached and budget.total == 1

@@ -1,0 +1,167 @@
+"""Lets one user fill each buffer of docs/security/memory.md, while another one writes records of 500 KB.
+
+For each attack, it prints by how much the server's memory grew at its peak, and how many times as long the other user's
+writes took as just before (medians, over Kafka's protocol and over gRPC): while the attacker was filling the buffer,
+and while it held it. The exit code is 1 if the memory left its limit, or if a write beside a held buffer took more than
+three times as long. Attacker, writer and servers share this machine, so the first figure also shows its lack of cores.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import multiprocessing
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from statistics import median
+from typing import Any, Final
+
+import confluent_kafka
+import psutil
+from campaigns.memory.attacks import ATTACKS, GROUP, LARGE_TOPIC, MIB, OWN_TOPIC, Attack, Target
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from klamm.client import Admin, NewTopic, Producer
+from klamm.cluster.process.open_files import raise_open_files_limit
+from klamm.deploy.local import LocalCluster
+
+SLOWDOWN_MAX: Final = 3.0
+_WRITES: Final = 25
+_RECORD: Final = os.urandom(500_000)
+Write = Callable[[], object]
+
+
+def _attack(number: int, target: Target, has_begun: Any, is_full: Any) -> None:
+    raise_open_files_limit()
+    has_begun.set()
+    ATTACKS[number].run(target)
+    is_full.set()
+    threading.Event().wait()
+
+
+def _seconds(writes: Sequence[Write], goes_on: Callable[[int], bool]) -> list[float]:
+    """The median time of each kind of write."""
+    samples: list[list[float]] = [[] for _ in writes]
+    while not samples[0] or goes_on(len(samples[0])):
+        for write, taken in zip(writes, samples, strict=True):
+            begun = time.perf_counter()
+            write()
+            taken.append(time.perf_counter() - begun)
+        time.sleep(0.02)
+    return [median(each) for each in samples]
+
+
+@contextmanager
+def _sizes(process: psutil.Process) -> Iterator[list[int]]:
+    """Samples the resident memory of a process."""
+    sizes, is_over = [process.memory_info().rss], threading.Event()
+
+    def sample() -> None:
+        while not is_over.wait(0.02):
+            sizes.append(process.memory_info().rss)
+
+    thread = threading.Thread(target=sample)
+    thread.start()
+    try:
+        yield sizes
+    finally:
+        is_over.set()
+        thread.join()
+
+
+def measure(attack: Attack, target: Target, server: psutil.Process, writes: Sequence[Write]) -> bool:
+    """Prints a line of the table. Returns True if the limits held."""
+    spawn = multiprocessing.get_context("spawn")
+    has_begun, is_full = spawn.Event(), spawn.Event()
+    attacker = spawn.Process(target=_attack, args=(ATTACKS.index(attack), target, has_begun, is_full))
+    before = _seconds(writes, lambda count: count < _WRITES)
+    with _sizes(server) as sizes:
+        attacker.start()
+        try:
+            has_begun.wait(60)
+            filling = _seconds(writes, lambda _: attacker.is_alive() and not is_full.is_set())
+            holding = _seconds(writes, lambda count: count < _WRITES)
+        finally:
+            attacker.kill()
+            attacker.join()
+    growth_mib = (max(sizes) - sizes[0]) // MIB
+    first, second = ([now / then for now, then in zip(each, before, strict=True)] for each in (filling, holding))
+    is_good = is_full.is_set() and growth_mib <= attack.growth_mib_max and max(second) <= SLOWDOWN_MAX
+    print(
+        f"{attack.buffer:25} {attack.name:39} {attack.server:8} +{growth_mib:4} of {attack.growth_mib_max:4} MiB "
+        f"(from {sizes[0] // MIB:3})  filling {first[0]:4.1f} {first[1]:4.1f}  holding {second[0]:4.1f} {second[1]:4.1f}"
+        f"{'' if is_good else '  FAILED'}",
+        flush=True,
+    )
+    return is_good
+
+
+def _prepare(cluster: LocalCluster) -> None:
+    """Gives the attacker topics, a group and subjects of its own, with enough in them."""
+    cluster.allow("app", "read", "write", topic="own*")
+    cluster.allow("app", "read", group=GROUP)
+    settings = cluster.client_settings("klamm", "admin")
+    with Admin(**settings) as admin:
+        configs = {
+            "other": {"retention.bytes": "50000000", "segment.bytes": "20000000"},
+            "own-gzip": {"compression.type": "gzip"},
+            LARGE_TOPIC: {"max.message.bytes": "30000000"},
+            OWN_TOPIC: {},
+        }
+        admin.create_topics([NewTopic(name, 2, 1, topic_configs=config) for name, config in configs.items()])
+    with Producer(**settings, max_request_size=30_000_000) as producer:
+        for _ in range(60):
+            producer.send(OWN_TOPIC, os.urandom(900_000), partition=0).get()
+        producer.send(LARGE_TOPIC, os.urandom(20_000_000), partition=0).get()
+    with SchemaRegistryClient(cluster.client_settings("schema-registry", "admin")) as registry:
+        for number in range(25):
+            schema = {"type": "record", "name": f"R{number}", "doc": "x" * 800_000, "fields": []}
+            registry.register_schema(f"own{number}-value", Schema(json.dumps(schema)))
+
+
+def _start_console(cluster: LocalCluster, exits: ExitStack) -> tuple[int, str]:
+    """Returns its process id and its address."""
+    settings = cluster.client_settings("klamm")
+    variables = {f"KLAMM_{name.upper()}": str(value) for name, value in settings.items()}
+    command = [sys.executable, "-m", "klamm.cli", "console", "--login", "--port", "0"]
+    console = exits.enter_context(
+        subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.PIPE, text=True)
+    )
+    exits.callback(console.kill)
+    assert console.stdout is not None
+    return console.pid, console.stdout.readline().partition("//")[2].strip("/\n")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m campaigns.memory", description=__doc__)
+    parser.add_argument("buffers", nargs="*", help="attack only these")
+    wanted = parser.parse_args().buffers
+    with LocalCluster(1, 1, combined=True, secure=True, registry=True, spare=False) as cluster, ExitStack() as exits:
+        _prepare(cluster)
+        console_pid, console = _start_console(cluster, exits)
+        login, registry = cluster.client_settings("klamm"), cluster.registry_url.partition("//")[2]
+        addresses = cluster.kafka_bootstrap_servers, cluster.bootstrap_servers, registry, console
+        target = Target(*addresses, login["ssl_cafile"], login["sasl_plain_password"])
+        pids = {"broker": cluster.pid_of(1), "registry": cluster.pid_of("registry-1"), "console": console_pid}
+        kafka = confluent_kafka.Producer(cluster.client_settings("confluent-kafka", "admin") | {"linger.ms": 0})
+        sdk = exits.enter_context(Producer(**cluster.client_settings("klamm", "admin")))
+
+        def check(error: object, _: object) -> None:
+            assert error is None, error
+
+        def over_kafka() -> None:
+            kafka.produce("other", _RECORD, on_delivery=check)
+            kafka.flush()
+
+        writes = (over_kafka, lambda: sdk.send("other", _RECORD).get())
+        chosen = [each for each in ATTACKS if not wanted or each.buffer in wanted]
+        results = [measure(each, target, psutil.Process(pids[each.server]), writes) for each in chosen]
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

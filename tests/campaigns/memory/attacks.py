@@ -1,0 +1,325 @@
+"""One or more attacks for each buffer of docs/security/memory.md, by the user `app` of a secure cluster.
+
+An attack takes all that it can get, and puts its connections into `keep`. They stay open until its process ends.
+"""
+
+from __future__ import annotations
+
+import base64
+import socket
+import ssl
+import struct
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import cached_property, partial
+from typing import Any, Final, NamedTuple
+
+import grpc
+import httpx
+from benchmarks import wire
+from harness.http2_connection import PREFACE, data_frame, headers_frame, settings
+from harness.kafka_client import part
+from harness.record_batches import record_batch
+from klamm.proto import broker_pb2, records_pb2, records_pb2_grpc
+
+MIB: Final = 1 << 20
+OWN_TOPIC, LARGE_TOPIC, GROUP = "own", "own-large", "own"
+_PUBLISH, _STREAM, _FETCH = (
+    "/klamm.records.v1.Records/Publish",
+    "/klamm.v1.Broker/ProduceStream",
+    "/klamm.v1.Broker/Fetch",
+)
+keep: Final[list[object]] = []
+
+
+@dataclass
+class Target:
+    """The addresses of the servers, and the attacker's login."""
+
+    kafka: str
+    grpc: str
+    registry: str
+    console: str
+    ca_file: str
+    password: str
+
+    @cached_property
+    def _tls(self) -> ssl.SSLContext:
+        context = ssl.create_default_context(cafile=self.ca_file)
+        context.set_alpn_protocols(["h2", "http/1.1"])
+        return context
+
+    def connect(self, address: str, *, has_tls: bool = True) -> socket.socket:
+        host, _, port = address.rpartition(":")
+        connection = socket.create_connection((host, int(port)), timeout=2)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        keep.append(connection := self._tls.wrap_socket(connection, server_hostname=host) if has_tls else connection)
+        return connection
+
+    def at_kafka(self) -> socket.socket:
+        connection = self.connect(self.kafka)
+        wire.call(connection, "sasl_handshake", 1, mechanism="PLAIN")
+        wire.call(connection, "sasl_authenticate", 1, auth_bytes=f"\0app\0{self.password}".encode())
+        return connection
+
+    def channel(self) -> grpc.Channel:
+        with open(self.ca_file, "rb") as file:
+            credentials = grpc.ssl_channel_credentials(file.read())
+        keep.append(channel := grpc.secure_channel(self.grpc, credentials, [("grpc.use_local_subchannel_pool", 1)]))
+        return channel
+
+    @cached_property
+    def token(self) -> list[tuple[str, str]]:
+        login: Any = [("klamm-sasl-mechanism", "PLAIN"), ("klamm-sasl-bin", f"\0app\0{self.password}".encode())]
+        response = records_pb2_grpc.RecordsStub(self.channel()).Login(records_pb2.LoginRequest(), metadata=login)
+        return [("authorization", f"Bearer {response.token}")]
+
+    def at_registry(self, line: str, more: str = "") -> socket.socket:
+        login = base64.b64encode(f"app:{self.password}".encode()).decode()
+        connection = self.connect(self.registry)
+        connection.sendall(f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {login}\r\n{more}\r\n".encode())
+        return connection
+
+
+class GrpcByHand:
+    """A connection that obeys the server's flow control, and takes no response."""
+
+    def __init__(self, target: Target) -> None:
+        self._socket, self._token = target.connect(target.grpc), target.token
+        self._incoming = self._socket.makefile("rb")
+        self._socket.sendall(PREFACE + settings(0))
+        self._stream, self._initial = -1, 65_535
+        self._credit = {0: 65_535}  # by stream, beyond the initial window; 0 is the connection
+        self._read_frame()
+
+    def call(self, path: str, message: bytes, missing_bytes: int = 0) -> None:
+        self._stream += 2
+        stream, self._credit[self._stream] = self._stream, 0
+        self._socket.sendall(headers_frame(stream, path, self._token))
+        rest = memoryview(struct.pack(">BI", 0, len(message) + missing_bytes) + message)
+        while rest:
+            size = min(len(rest), 16_384, self._credit[0], self._initial + self._credit[stream])
+            if size <= 0:
+                self._read_frame()
+                continue
+            self._socket.sendall(data_frame(stream, bytes(rest[:size])))
+            rest = rest[size:]
+            self._credit[0] -= size
+            self._credit[stream] -= size
+
+    def _read_frame(self) -> None:
+        head = self._incoming.read(9)
+        if len(head) < 9:
+            raise ConnectionResetError
+        payload, kind, is_ack = self._incoming.read(int.from_bytes(head[:3])), head[3], head[4] & 1
+        if kind == 8:  # WINDOW_UPDATE
+            self._credit[int.from_bytes(head[5:])] += int.from_bytes(payload)
+        elif kind == 4 and not is_ack:  # SETTINGS
+            self._initial = dict(struct.iter_unpack(">HI", payload)).get(4, self._initial)
+            self._socket.sendall(b"\0\0\0\4\1\0\0\0\0")
+        elif kind == 6 and not is_ack:  # PING
+            self._socket.sendall(head[:4] + b"\1" + head[5:] + payload)
+
+
+def _times(count: int) -> Iterator[suppress]:
+    """For each attempt, what ignores that the server has stopped reading, or has closed the connection."""
+    for _ in range(count):
+        yield suppress(OSError)
+
+
+def _send_what_fits(connection: socket.socket, data: bytes) -> None:
+    connection.settimeout(0.02)
+    connection.sendall(data)
+
+
+def unfinished_requests(count: int, size: int, target: Target) -> None:
+    data = struct.pack(">ihhih", size, 0, 7, 1, -1) + bytes(size - 100)
+    for attempt in _times(count):
+        with attempt:
+            connection = target.at_kafka()
+            connection.settimeout(1 if count < 10 else 0.005)
+            connection.sendall(data)
+
+
+def unfinished_logins(target: Target) -> None:
+    for attempt in _times(300):
+        with attempt:
+            _send_what_fits(target.connect(target.kafka), struct.pack(">i", 500_000) + bytes(499_000))
+
+
+def idle_connections(connect: Callable[[Target], object], target: Target) -> None:
+    for attempt in _times(1_100):
+        with attempt:
+            connect(target)
+
+
+def _fetch(topic: str, partitions: int = 1) -> bytes:
+    make = partial(part, "fetch", 11)
+    wanted = (
+        make("FetchPartition", partition=n, fetch_offset=0, partition_max_bytes=50 * MIB) for n in range(partitions)
+    )
+    topics = (make("FetchTopic", topic=topic, partitions=tuple(wanted)),)
+    usual = {"max_wait": timedelta(0), "min_bytes": 1, "max_bytes": 50 * MIB, "forgotten_topics_data": ()}
+    return wire.frame("fetch", 11, topics=topics, session_epoch=0, **usual)
+
+
+def unread_fetches(topic: str, target: Target) -> None:
+    for attempt in _times(150):
+        with attempt:
+            target.at_kafka().sendall(10 * _fetch(topic))
+
+
+def fetch_sessions(target: Target) -> None:
+    connection, request = target.at_kafka(), _fetch(OWN_TOPIC, 9_000)
+    for _ in range(120):
+        connection.sendall(request)
+        wire.read_frame(connection)
+
+
+def share_sessions(count: int, partitions: int, target: Target) -> None:
+    make, connection = partial(part, "share_fetch", 1), target.at_kafka()
+    wanted = tuple(make("FetchPartition", partition_index=n, acknowledgement_batches=()) for n in range(partitions))
+    request = wire.frame(
+        "share_fetch",
+        1,
+        group_id=GROUP,
+        member_id="0" * 32,
+        share_session_epoch=0,
+        max_wait=timedelta(0),
+        min_bytes=0,
+        max_records=1,
+        batch_size=1,
+        topics=(make("FetchTopic", topic_id=uuid.uuid4(), partitions=wanted),),
+        forgotten_topics_data=(),
+    )
+    for _ in range(count):
+        connection.sendall(request.replace(b"0" * 32, uuid.uuid4().hex.encode()))
+        wire.read_frame(connection)
+
+
+def unfinished_calls(path: str, connections: int, calls: int, size: int, target: Target) -> None:
+    message = bytes(size)
+    for attempt in _times(connections):
+        with attempt:
+            connection = GrpcByHand(target)
+            for _ in range(calls):
+                connection.call(path, message, missing_bytes=1)
+
+
+def _grpc_fetch(offset: int, wait_ms: int) -> bytes:
+    request = broker_pb2.FetchRequest(max_wait_ms=wait_ms, min_bytes=1, max_bytes=50 * MIB)
+    wanted = request.partitions.add(topic=OWN_TOPIC, current_leader_epoch=-1, last_fetched_epoch=-1)
+    wanted.fetch_offset, wanted.partition_max_bytes, wanted.partition = offset, 50 * MIB, int(wait_ms > 0)
+    return request.SerializeToString()
+
+
+def waiting_calls(target: Target) -> None:
+    padding = records_pb2.NewRecord(value=bytes(8 * MIB)).SerializeToString()
+    unknown_field = b"\xfa\x7f" + padding[1:]
+    fetch: Any = target.channel().unary_unary(_FETCH)
+    for _ in range(80):
+        keep.append(fetch.future(_grpc_fetch(0, 60_000) + unknown_field, metadata=target.token))
+        time.sleep(0.03)
+
+
+def unread_calls(target: Target) -> None:
+    for attempt in _times(100):
+        with attempt:
+            connection = GrpcByHand(target)
+            for _ in range(10):
+                connection.call(_FETCH, _grpc_fetch(0, 0))
+
+
+def slow_batches(target: Target) -> None:
+    """The topic asks for gzip, so the broker must compress each of them."""
+    batch = bytes(record_batch([uuid.uuid4().bytes * 60_000], timestamps=int(1000 * time.time())))
+    request = broker_pb2.ProduceRequest(acks=1, timeout_ms=60_000)
+    request.partitions.add(topic="own-gzip", current_leader_epoch=-1, records=batch)
+    stream: Any = target.channel().stream_stream(_STREAM)
+    keep.append(stream(iter(600 * [request.SerializeToString()]), metadata=target.token))
+    time.sleep(1)
+
+
+def slow_bodies(target: Target) -> None:
+    for attempt in _times(300):
+        with attempt:
+            more = f"Content-Type: application/json\r\nContent-Length: {2 * MIB}\r\n"
+            _send_what_fits(target.at_registry("POST /subjects/own-value", more), bytes(2 * MIB - 1))
+
+
+def unread_listings(target: Target) -> None:
+    for attempt in _times(150):
+        with attempt:
+            target.at_registry("GET /schemas").recv(1)
+
+
+def slow_logins_at_the_console(target: Target) -> None:
+    head = "POST /login HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/x-www-form-urlencoded\r\n"
+    data = f"{head}Content-Length: {9 * MIB}\r\n\r\nuser=".encode() + b"x" * 1_000_000
+    for attempt in _times(600):
+        with attempt:
+            _send_what_fits(target.connect(target.console, has_tls=False), data)
+
+
+def live_views(target: Target) -> None:
+    response = httpx.post(f"http://{target.console}/login", data={"user": "app", "password": target.password})
+    root, cookie = response.headers["location"].rstrip("/"), response.headers["set-cookie"].partition(";")[0]
+    request = (
+        f"GET {root}/topics/{OWN_TOPIC}/messages.json?start=oldest HTTP/1.1\r\nHost: localhost\r\nCookie: {cookie}"
+    )
+    for attempt in _times(40):
+        with attempt:
+            target.connect(target.console, has_tls=False).sendall(f"{request}\r\n\r\n".encode())
+    time.sleep(3)
+
+
+class Attack(NamedTuple):
+    buffer: str
+    name: str
+    run: Callable[[Target], None]
+    growth_mib_max: int  # the buffer's limit, and what the page says about the cost of each thing that it counts
+    server: str = "broker"
+
+
+ATTACKS: Final = (
+    Attack("kafka_requests", "6 unfinished requests of 100 MB", partial(unfinished_requests, 6, 10**8), 256),
+    Attack("kafka_paused", "500 unfinished requests of 2 MB", partial(unfinished_requests, 500, 2 * MIB), 512),
+    Attack("kafka_logins", "300 unfinished logins", unfinished_logins, 256),
+    Attack("kafka_connections", "1,100 idle connections", partial(idle_connections, Target.at_kafka), 256),
+    Attack("responses", "150 Kafka connections that do not read", partial(unread_fetches, OWN_TOPIC), 512),
+    Attack("responses", "100 gRPC connections that do not read", unread_calls, 512),
+    Attack("large_responses", "150 unread records of 20 MB", partial(unread_fetches, LARGE_TOPIC), 256),
+    Attack("fetch_session_partitions", "120 sessions of 9,000", fetch_sessions, 400),
+    Attack("share_sessions", "2,200 sessions", partial(share_sessions, 2_200, 1), 64),
+    Attack("share_session_partitions", "70 sessions of 9,000", partial(share_sessions, 70, 9_000), 400),
+    Attack(
+        "grpc_arriving", "3 x 16 unfinished calls of 31 MiB", partial(unfinished_calls, _PUBLISH, 3, 16, 31 * MIB), 256
+    ),
+    Attack(
+        "grpc_arriving", "40 x 10 unfinished streams of 2 MiB", partial(unfinished_calls, _STREAM, 40, 10, 2 * MIB), 256
+    ),
+    Attack("grpc_requests", "80 waiting calls of 8 MiB", waiting_calls, 512),
+    Attack("grpc_calls", "3 x 4,000 calls", partial(unfinished_calls, _PUBLISH, 3, 4_000, 1), 600),
+    Attack(
+        "grpc_connections",
+        "1,100 connections",
+        partial(idle_connections, lambda at: GrpcByHand(at).call(_STREAM, b"", 1)),
+        256,
+    ),
+    Attack("grpc_unprepared_batches", "600 batches to compress", slow_batches, 256),
+    Attack(
+        "http_connections",
+        "1,100 idle connections",
+        partial(idle_connections, lambda at: at.at_registry("GET /")),
+        256,
+        "registry",
+    ),
+    Attack("http_requests", "300 unfinished bodies", slow_bodies, 256, "registry"),
+    Attack("http_responses", "150 unread listings", unread_listings, 384, "registry"),
+    Attack("http_requests", "600 unfinished logins", slow_logins_at_the_console, 256, "console"),
+    Attack("console_readers", "40 unread exports", live_views, 1_536, "console"),
+)
