@@ -18,6 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from statistics import median
 from typing import Any, Final
 
@@ -93,7 +94,8 @@ def measure(attack: Attack, target: Target, server: psutil.Process, writes: Sequ
     is_good = is_full.is_set() and growth_mib <= attack.growth_mib_max and max(second) <= SLOWDOWN_MAX
     print(
         f"{attack.buffer:25} {attack.name:39} {attack.server:8} +{growth_mib:4} of {attack.growth_mib_max:4} MiB "
-        f"(from {sizes[0] // MIB:3})  filling {first[0]:4.1f} {first[1]:4.1f}  holding {second[0]:4.1f} {second[1]:4.1f}"
+        f"(from {sizes[0] // MIB:3})  filling {first[0]:4.1f} {first[1]:4.1f}  "
+        f"holding {second[0]:4.1f} {second[1]:4.1f}"
         f"{'' if is_good else '  FAILED'}",
         flush=True,
     )
@@ -126,8 +128,11 @@ def _prepare(cluster: LocalCluster) -> None:
 def _start_console(cluster: LocalCluster, exits: ExitStack) -> tuple[int, str]:
     """Returns its process id and its address."""
     settings = cluster.client_settings("klamm")
-    variables = {f"KLAMM_{name.upper()}": str(value) for name, value in settings.items()}
-    command = [sys.executable, "-m", "klamm.cli", "console", "--login", "--port", "0"]
+    servers, file = settings.pop("bootstrap_servers"), cluster.data_folder / "console.properties"
+    file.touch(0o600)
+    file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    variables = {"KLAMM_BOOTSTRAP_SERVERS": servers, "KLAMM_CLIENT_CONFIG": str(file)}
+    command = [str(Path(sys.executable).with_name("klamm")), "console", "--login", "--port", "0"]
     console = exits.enter_context(
         subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.PIPE, text=True)
     )
