@@ -42,8 +42,8 @@ class LargeResponses:
         return self.budget.limit - self.budget.total
 
     def free_for(self, user: str) -> int:
-        """The size of the largest batch that the user may read now."""
-        return self.budget.room(user) if self.budget.held_by(user) else self.free_bytes
+        """The size of the largest batch that the user may read now. "": the broker itself, which has no share."""
+        return self.budget.room(user) if user and self.budget.held_by(user) else self.free_bytes
 
     def hold(self, key: Hashable, size_bytes: int, disconnect: Callable[[], None], user: str = "") -> None:
         """Counts the memory of a response until `release`. Another call with this key changes its size."""

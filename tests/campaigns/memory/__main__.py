@@ -20,28 +20,19 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import median
-from typing import Any, Final
+from typing import Final
 
 import confluent_kafka
 import psutil
-from campaigns.memory.attacks import ATTACKS, GROUP, LARGE_TOPIC, MIB, OWN_TOPIC, Attack, Target
+from campaigns.memory.attacks import ATTACKS, GROUP, LARGE_TOPIC, MIB, OWN_TOPIC, Attack, Target, run_attack
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from klamm.client import Admin, NewTopic, Producer
-from klamm.cluster.process.open_files import raise_open_files_limit
 from klamm.deploy.local import LocalCluster
 
 SLOWDOWN_MAX: Final = 3.0
 _WRITES: Final = 25
 _RECORD: Final = os.urandom(500_000)
 Write = Callable[[], object]
-
-
-def _attack(number: int, target: Target, has_begun: Any, is_full: Any) -> None:
-    raise_open_files_limit()
-    has_begun.set()
-    ATTACKS[number].run(target)
-    is_full.set()
-    threading.Event().wait()
 
 
 def _seconds(writes: Sequence[Write], goes_on: Callable[[int], bool]) -> list[float]:
@@ -78,12 +69,12 @@ def measure(attack: Attack, target: Target, server: psutil.Process, writes: Sequ
     """Prints a line of the table. Returns True if the limits held."""
     spawn = multiprocessing.get_context("spawn")
     has_begun, is_full = spawn.Event(), spawn.Event()
-    attacker = spawn.Process(target=_attack, args=(ATTACKS.index(attack), target, has_begun, is_full))
+    attacker = spawn.Process(target=run_attack, args=(ATTACKS.index(attack), target, has_begun, is_full))
     before = _seconds(writes, lambda count: count < _WRITES)
     with _sizes(server) as sizes:
         attacker.start()
         try:
-            has_begun.wait(60)
+            assert has_begun.wait(60)
             filling = _seconds(writes, lambda _: attacker.is_alive() and not is_full.is_set())
             holding = _seconds(writes, lambda count: count < _WRITES)
         finally:

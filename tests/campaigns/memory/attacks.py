@@ -9,6 +9,7 @@ import base64
 import socket
 import ssl
 import struct
+import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -24,6 +25,7 @@ from benchmarks import wire
 from harness.http2_connection import PREFACE, data_frame, headers_frame, settings
 from harness.kafka_client import part
 from harness.record_batches import record_batch
+from klamm.cluster.process.open_files import raise_open_files_limit
 from klamm.proto import broker_pb2, records_pb2, records_pb2_grpc
 
 MIB: Final = 1 << 20
@@ -323,3 +325,12 @@ ATTACKS: Final = (
     Attack("http_requests", "600 unfinished logins", slow_logins_at_the_console, 256, "console"),
     Attack("console_readers", "40 unread exports", live_views, 1_536, "console"),
 )
+
+
+def run_attack(number: int, target: Target, has_begun: Any, is_full: Any) -> None:
+    """The attacker's process. It sets the two events, and holds what it has until it is killed."""
+    raise_open_files_limit()
+    has_begun.set()
+    ATTACKS[number].run(target)
+    is_full.set()
+    threading.Event().wait()

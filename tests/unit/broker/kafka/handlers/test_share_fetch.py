@@ -316,7 +316,8 @@ async def test_one_user_cannot_take_all_share_sessions(it: ShareLeader) -> None:
     it.share_manager.sessions.limit = 20
     opened = [it.share_manager.open(GROUP, str(number), "User:ann") for number in range(20)]
     assert opened.count(Refused.SHARE_SESSION_LIMIT_REACHED) == 2
-    async with listening(it) as served, member_of(it, served):
+    async with listening(it) as served, member_of(it, served) as member:
+        assert not (await member.fetch(max_wait=timedelta(0))).error_code
         assert it.share_manager.sessions.held_by("127.0.0.1") == 1
 
 
@@ -325,5 +326,6 @@ async def test_the_share_sessions_of_a_user_have_only_so_many_partitions(it: Sha
     async with listening(it) as served, member_of(it, served) as first, served.client() as client:
         budget = served.listener.broker.share_sessions.budget
         budget.limit = 2
+        await first.fetch(max_wait=timedelta(0))
         refused = await Member(client, first.partition, "b", 2).fetch(max_wait=timedelta(0))
         assert refused.error_code == ErrorCode.share_session_limit_reached and budget.total == 1
