@@ -212,6 +212,10 @@ class Connection(asyncio.BufferedProtocol):
         self._broker.share_sessions.connection_closed(self.connection_id)
         if login is not None:
             login.closed()
+        if self.read_ahead_bytes == _TLS_READ_AHEAD_BYTES:
+            # uvloop's TLS keeps this object's methods. In that cycle, the buffers of both would stay in memory until
+            # the next garbage collection, outside of all limits.
+            self._transport.set_protocol(asyncio.BufferedProtocol())
 
     def eof_received(self) -> bool:
         return False  # close: the client reads no responses

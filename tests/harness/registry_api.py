@@ -10,13 +10,14 @@ from typing import Any
 import httpx
 from harness.schemas_topic import SchemasTopic, TopicLog
 from harness.virtual_loop import VirtualLoop
-from klamm.registry.access import ALLOW_ALL, CALLER, CLIENT, Access, Action
+from klamm.registry.access import ALLOW_ALL, CALLER, Access, Action
 from klamm.registry.app import create_app
 from klamm.registry.brokers import Caller
 from klamm.registry.rights import rights_for
 from klamm.registry.store import Store
 from klamm.schemas.formats import format_of
 from klamm.schemas.schema import Difference, Direction, Forms, Schema
+from klamm.transport.http_limits import CLIENT
 
 
 class InlineParser:

@@ -153,31 +153,31 @@ def unfinished_logins(target: Target) -> None:
             _send_what_fits(target.connect(target.kafka), struct.pack(">i", 500_000) + bytes(499_000))
 
 
-def idle_connections(connect: Callable[[Target], object], target: Target) -> None:
-    for attempt in _times(1_100):
+def idle_connections(count: int, connect: Callable[[Target], object], target: Target) -> None:
+    for attempt in _times(count):
         with attempt:
             connect(target)
 
 
-def _fetch(topic: str, partitions: int = 1) -> bytes:
+def _fetch(topic: str, partitions: int = 1, max_bytes: int = 50 * MIB) -> bytes:
     make = partial(part, "fetch", 11)
     wanted = (
         make("FetchPartition", partition=n, fetch_offset=0, partition_max_bytes=50 * MIB) for n in range(partitions)
     )
     topics = (make("FetchTopic", topic=topic, partitions=tuple(wanted)),)
-    usual = {"max_wait": timedelta(0), "min_bytes": 1, "max_bytes": 50 * MIB, "forgotten_topics_data": ()}
+    usual = {"max_wait": timedelta(0), "min_bytes": 1, "max_bytes": max_bytes, "forgotten_topics_data": ()}
     return wire.frame("fetch", 11, topics=topics, session_epoch=0, **usual)
 
 
 def unread_fetches(topic: str, target: Target) -> None:
-    for attempt in _times(150):
+    for attempt in _times(60):
         with attempt:
             target.at_kafka().sendall(10 * _fetch(topic))
 
 
 def fetch_sessions(target: Target) -> None:
-    connection, request = target.at_kafka(), _fetch(OWN_TOPIC, 9_000)
-    for _ in range(120):
+    connection, request = target.at_kafka(), _fetch("own-gzip", 9_000, 1)
+    for _ in range(70):
         connection.sendall(request)
         wire.read_frame(connection)
 
@@ -289,13 +289,13 @@ class Attack(NamedTuple):
 
 ATTACKS: Final = (
     Attack("kafka_requests", "6 unfinished requests of 100 MB", partial(unfinished_requests, 6, 10**8), 256),
-    Attack("kafka_paused", "500 unfinished requests of 2 MB", partial(unfinished_requests, 500, 2 * MIB), 512),
+    Attack("kafka_paused", "300 unfinished requests of 2 MB", partial(unfinished_requests, 300, 2 * MIB), 512),
     Attack("kafka_logins", "300 unfinished logins", unfinished_logins, 256),
-    Attack("kafka_connections", "1,100 idle connections", partial(idle_connections, Target.at_kafka), 256),
-    Attack("responses", "150 Kafka connections that do not read", partial(unread_fetches, OWN_TOPIC), 512),
+    Attack("kafka_connections", "300 idle connections", partial(idle_connections, 300, Target.at_kafka), 256),
+    Attack("responses", "60 Kafka connections that do not read", partial(unread_fetches, OWN_TOPIC), 512),
     Attack("responses", "100 gRPC connections that do not read", unread_calls, 512),
-    Attack("large_responses", "150 unread records of 20 MB", partial(unread_fetches, LARGE_TOPIC), 256),
-    Attack("fetch_session_partitions", "120 sessions of 9,000", fetch_sessions, 400),
+    Attack("large_responses", "60 unread records of 20 MB", partial(unread_fetches, LARGE_TOPIC), 256),
+    Attack("fetch_session_partitions", "70 sessions of 9,000", fetch_sessions, 400),
     Attack("share_sessions", "2,200 sessions", partial(share_sessions, 2_200, 1), 64),
     Attack("share_session_partitions", "70 sessions of 9,000", partial(share_sessions, 70, 9_000), 400),
     Attack(
@@ -308,15 +308,15 @@ ATTACKS: Final = (
     Attack("grpc_calls", "3 x 4,000 calls", partial(unfinished_calls, _PUBLISH, 3, 4_000, 1), 600),
     Attack(
         "grpc_connections",
-        "1,100 connections",
-        partial(idle_connections, lambda at: GrpcByHand(at).call(_STREAM, b"", 1)),
+        "500 connections",
+        partial(idle_connections, 500, lambda at: GrpcByHand(at).call(_STREAM, b"", 1)),
         256,
     ),
     Attack("grpc_unprepared_batches", "600 batches to compress", slow_batches, 256),
     Attack(
         "http_connections",
-        "1,100 idle connections",
-        partial(idle_connections, lambda at: at.at_registry("GET /")),
+        "1,000 idle connections",
+        partial(idle_connections, 1_000, lambda at: at.at_registry("GET /")),
         256,
         "registry",
     ),

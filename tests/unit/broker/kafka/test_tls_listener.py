@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import socket
 import ssl
 import time
@@ -330,3 +331,25 @@ def test_a_large_response_holds_shared_memory_until_it_is_read(authority: Certif
 
     with handlers(list_groups=lambda *_: body):
         run(test, ListenerSecurity(tls=tls_of(authority)))
+
+
+@pytest.mark.slow
+def test_a_closed_connection_is_freed_without_a_garbage_collection(authority: CertificateAuthority) -> None:
+    def count() -> int:
+        return sum(type(each).__name__ in ("FrameReader", "SSLProtocol") for each in gc.get_objects())
+
+    async def test(served: Serving) -> None:
+        gc.collect()
+        async with KafkaClient.connect(HOST, served.port, tls=client_tls(authority)) as client:
+            await client.call("api_versions", 0)
+            before = count()
+            client.send_bytes(b"\0\1\0\0" + bytes(5000))
+            await soon(lambda: served.listener.limits.requests.total)
+            next(iter(served.listener.limits.connections)).abort("it is a test")
+            await soon(lambda: count() <= before - 2)
+
+    gc.disable()
+    try:
+        run(test, ListenerSecurity(tls=tls_of(authority)))
+    finally:
+        gc.enable()
