@@ -35,7 +35,12 @@ _PUBLISH, _STREAM, _FETCH = (
     "/klamm.v1.Broker/ProduceStream",
     "/klamm.v1.Broker/Fetch",
 )
-keep: Final[list[object]] = []
+keep: Final[list[Any]] = []
+
+
+def close_all() -> None:
+    while keep:
+        getattr(keep.pop(), "close", lambda: None)()
 
 
 @dataclass
@@ -93,6 +98,7 @@ class GrpcByHand:
     def __init__(self, target: Target) -> None:
         self._socket, self._token = target.connect(target.grpc), target.token
         self._incoming = self._socket.makefile("rb")
+        keep.append(self._incoming)
         self._socket.sendall(PREFACE + settings(0))
         self._stream, self._initial = -1, 65_535
         self._credit = {0: 65_535}  # by stream, beyond the initial window; 0 is the connection
