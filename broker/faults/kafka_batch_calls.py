@@ -169,7 +169,12 @@ class FetchCall(_BatchCall):
         if rule.fails_whole_response and version >= fetch_request.SESSIONS:
             return _response_of(fetch.write_response(context, request, error, NO_SESSION, ()))
         session = broker.fetch_sessions.context(
-            request, version, broker.clock.monotonic_ms(), context.client.principal, context.entries_max
+            request,
+            version,
+            broker.clock.monotonic_ms(),
+            context.client.principal,
+            context.entries_max,
+            context.client.owner,
         )
         known, unknown = fetch.fetch_of(session.partitions, request, context)
         outcomes = with_refused(context.partitions.read(known), unknown)
