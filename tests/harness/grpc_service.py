@@ -7,6 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from harness.fake_clock import FakeClock
+from klamm.broker.replication.large_responses import LargeResponses
+from klamm.broker.rpc.client_memory import GrpcMemory
 from klamm.broker.rpc.service import BrokerService
 from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.security.client_quotas import ClientQuotas
@@ -60,6 +62,7 @@ def grpc_service(
     authorizer = Authorizer(authorization or Authorization(), image, FakeClock())
     quotas = ClientQuotas(image or MetadataImage.empty, FakeClock())
     commands = commands or SimpleNamespace(image=image or MetadataImage.empty)
+    memory = GrpcMemory(getattr(replica_manager, "large_responses", None) or LargeResponses(FakeClock()))
     return BrokerService(
-        commands, replica_manager, producer_ids, groups, transactions, marker_writer, authorizer, quotas
+        commands, replica_manager, producer_ids, groups, transactions, marker_writer, authorizer, quotas, memory=memory
     )

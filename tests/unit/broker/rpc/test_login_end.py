@@ -68,7 +68,7 @@ def test_a_login_that_ends_while_a_response_is_sent_does_not_break_the_sending()
 
     async def main(_: VirtualLoop) -> None:
         logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
-        call: Any = SimpleNamespace(abort=abort, add_done_callback=lambda _: None)
+        call: Any = SimpleNamespace(peer=str, abort=abort, add_done_callback=lambda _: None)
         responses = LoginGuard(logins)._stream(numbers, is_single=False)(None, call)
         assert await anext(responses) == 0
         await asyncio.sleep(100)  # gRPC sends it to a slow client
@@ -125,7 +125,7 @@ def test_a_call_whose_login_ends_before_its_request_has_come_is_told_to_log_in()
         raise LoginError("the login has expired")
 
     logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
-    call: Any = SimpleNamespace(read=read, add_done_callback=lambda _: None)
+    call: Any = SimpleNamespace(peer=str, read=read, add_done_callback=lambda _: None)
     with pytest.raises(LoginRequired):
         asyncio.run(cast(Any, LoginGuard(logins)._call(describe, is_single=True)(None, call)))
 
@@ -372,7 +372,7 @@ def test_the_connection_of_a_call_that_outlives_its_password_is_closed(held_by: 
             stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]
             single = channel.stream_unary("/klamm.v1.Broker/DescribeCluster")
             call = (single if "request" in held_by else stub.ProduceStream)(metadata=await token_of(stub))
-            await soon(lambda: f"User:{USER}" in served.guard._calls)
+            await soon(lambda: served.guard._admitted)
             late_s = asyncio.get_running_loop().time() + 2 * login_guard.OVERDUE_SECONDS
             served.guard._look_for_overdue(late_s)
             served.set_password("another")

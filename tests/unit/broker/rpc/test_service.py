@@ -43,6 +43,9 @@ class Appends:
         self.topics = [request.topic for request in requests]
         return self.future
 
+    def holds(self, *_: Any) -> bool:
+        return False
+
 
 def started() -> tuple[Appends, asyncio.Future[Sequence[ProduceOutcome]]]:
     appends = Appends()

@@ -149,7 +149,7 @@ def test_a_brokers_own_value_comes_before_the_clusters_and_its_files() -> None:
     assert alter(handlers, BROKER, "1", {name: "2"}) == ""
     own = describe(handlers, BROKER, "1")[name]
     assert (own.value, own.config_source, own.read_only) == ("2", 2, False)
-    assert sources(own) == [(name, "2", 2), (name, "3", 3), (name, "4", 4), (name, str(2**31 - 1), 5)]
+    assert sources(own) == [(name, "2", 2), (name, "3", 3), (name, "4", 4), (name, "20000", 5)]
     of_cluster = {key: each.value for key, each in describe(handlers, BROKER, "").items()}
     assert of_cluster == {name: "3", "num.io.threads": "16"}
 
