@@ -27,6 +27,7 @@ import psutil
 from campaigns.memory.attacks import ATTACKS, GROUP, LARGE_TOPIC, MIB, OWN_TOPIC, Attack, Target, run_attack
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from klamm.client import Admin, NewTopic, Producer
+from klamm.cluster.process.allocator import RETURN_SECONDS
 from klamm.deploy.local import LocalCluster
 
 SLOWDOWN_MAX: Final = 3.0
@@ -70,6 +71,7 @@ def measure(attack: Attack, target: Target, server: psutil.Process, writes: Sequ
     spawn = multiprocessing.get_context("spawn")
     has_begun, is_full = spawn.Event(), spawn.Event()
     attacker = spawn.Process(target=run_attack, args=(ATTACKS.index(attack), target, has_begun, is_full))
+    time.sleep(RETURN_SECONDS + 1)  # memory that the last attack has left free would hide the growth
     before = _seconds(writes, lambda count: count < _WRITES)
     with _sizes(server) as sizes:
         attacker.start()
