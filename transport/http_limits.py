@@ -8,6 +8,7 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, Final
 
+from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
@@ -92,6 +93,8 @@ class HttpConnection:
             self.is_busy = True
             try:
                 await app(scope, exchange.receive, exchange.send)
+            except ClientDisconnect:  # in the middle of a body; uvicorn would log a traceback for each
+                pass
             finally:
                 self.is_busy = False
                 del scope[EXCHANGE]  # a cycle would keep the response until the next garbage collection
