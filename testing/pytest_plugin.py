@@ -5,10 +5,10 @@
         klamm.group("billing").wait_caught_up()
 
 * `klamm`: a `Kit` whose cluster the tests share. It is healed and cleaned after each test
-* `klamm_isolated`: the same with a new cluster
+* `klamm_cluster`: the `LocalCluster` of `klamm`
 * `klamm_session`: the shared kit, for fixtures that live longer than a test
-* `klamm_cluster`, `klamm_clean_cluster`, `klamm_secure_cluster`: a plain `LocalCluster` without the kit
-* `klamm_topic`: the name of a new topic in `klamm_clean_cluster`
+
+The mark `klamm` gives a test another cluster.
 
 Every pytest session imports this module, on Windows too. So it imports what a cluster needs only when one is started.
 """
@@ -16,9 +16,7 @@ Every pytest session imports this module, on Windows too. So it imports what a c
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Generator, Iterator, Mapping
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -27,7 +25,7 @@ import pytest
 
 from ..deploy.machine.errors import DeployError
 from . import short_traceback, warning_report
-from .environment import LOGIN_VARIABLE, Addresses, variables_for
+from .environment import LOGIN_VARIABLE
 from .kit_pool import KitPool
 from .options import ClusterOptions, parse_settings, parse_topics, parse_variables
 
@@ -38,12 +36,15 @@ if TYPE_CHECKING:
 pytest_plugins = ("klamm.testing.explorer.pytest_mark",)
 
 KIT = pytest.StashKey["Kit"]()
-"""The key of the kit in the stash of a test that uses `klamm` or `klamm_isolated`."""
+"""The key of the kit in the stash of a test that uses `klamm`."""
 _POOL = pytest.StashKey[KitPool]()
-_CLUSTERS = pytest.StashKey[list["LocalCluster"]]()  # those that a test uses
 _LOG_SIZES = pytest.StashKey[dict[Path, int]]()
-_PLAIN_FIXTURES = ("klamm_secure_cluster", "klamm_cluster")
-_NAME_LENGTH_MAX = 100
+_REMOVED_FIXTURES = {
+    "klamm_isolated": "the fixture klamm with @pytest.mark.klamm(isolated=True)",
+    "klamm_secure_cluster": "the fixture klamm with @pytest.mark.klamm(secure=True)",
+    "klamm_clean_cluster": "the fixture klamm_cluster, which is cleaned after each test",
+    "klamm_topic": 'klamm.topic("orders") of the fixture klamm; each test has an empty cluster',
+}
 _NO_REQUESTS = (
     "None: no program has reached the cluster. Its address is in KAFKA_BOOTSTRAP_SERVERS.\n"
     'If yours reads another variable, pass that: klamm.run(..., env={"BROKERS": klamm.bootstrap_servers})'
@@ -61,7 +62,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--klamm-controllers",
         type=int,
         metavar="N",
-        help="the number of controllers: 1, 3 or 5; default: 1, and 3 for the fixture klamm_cluster",
+        help="the number of controllers: 1, 3 or 5; default: 1",
     )
     parser.addini(
         "klamm_env",
@@ -104,7 +105,7 @@ def _pool(config: pytest.Config) -> KitPool:
     if _POOL not in config.stash:
         try:
             settings = parse_settings(config.getini("klamm_settings"))
-            options = ClusterOptions(*_size(config, controllers=1), settings)
+            options = ClusterOptions(*_size(config), settings)
             topics, variables = parse_topics(config.getini("klamm_topics")), parse_variables(config.getini("klamm_env"))
         except (ValueError, TypeError) as error:
             raise pytest.UsageError(f"klamm: {error}") from None
@@ -120,11 +121,11 @@ def _pool(config: pytest.Config) -> KitPool:
     return config.stash[_POOL]
 
 
-def _size(config: pytest.Config, *, controllers: int) -> tuple[int, int]:
+def _size(config: pytest.Config) -> tuple[int, int]:
     # `getoption` does not work before conftest.py is imported, and a worker of xdist gets its options only later.
     given = {**vars(config.known_args_namespace), **{k: v for k, v in vars(config.option).items() if v is not None}}
-    brokers, chosen = given.get("klamm_brokers"), given.get("klamm_controllers")
-    return 3 if brokers is None else brokers, controllers if chosen is None else chosen
+    brokers, controllers = given.get("klamm_brokers"), given.get("klamm_controllers")
+    return 3 if brokers is None else brokers, 1 if controllers is None else controllers
 
 
 @contextlib.contextmanager
@@ -152,9 +153,9 @@ def klamm(_klamm_kit: Kit) -> Kit:
 
 
 @pytest.fixture
-def klamm_isolated(_klamm_kit: Kit) -> Kit:
-    """Like `klamm`, with a new cluster for this test. Its fixtures that ask for `klamm` get the same one."""
-    return _klamm_kit
+def klamm_cluster(_klamm_kit: Kit) -> LocalCluster:
+    """The same as `klamm.cluster`."""
+    return _klamm_kit.cluster
 
 
 @pytest.fixture(scope="session")
@@ -168,15 +169,20 @@ def klamm_session(pytestconfig: pytest.Config) -> Iterator[Kit]:
 
 @pytest.fixture
 def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
+    from ..deploy.machine.node_warnings import log_sizes
+
     pool = _pool(request.config)
     with contextlib.ExitStack() as stack:
         with _clear_errors():
-            options = replace(pool.options, isolated="klamm_isolated" in request.fixturenames)
+            options = pool.options
             for mark in reversed(list(request.node.iter_markers("klamm"))):
                 options = options.marked(mark.args, mark.kwargs)
-            kit = request.node.stash[KIT] = stack.enter_context(pool.acquire(options))
+            kit = stack.enter_context(pool.acquire(options))
+        request.node.stash[KIT], request.node.stash[_LOG_SIZES] = kit, log_sizes(kit.cluster.layout.members)
+        if options != pool.options and "klamm_session" in request.fixturenames:
+            message = "the mark klamm gives this test another cluster than the one that its fixtures get from"
+            request.node.warn(pytest.PytestWarning(f"{message} klamm_session"))
         stack.enter_context(_environment(kit.environment()))
-        _watch(request.node, kit.cluster)
         yield kit
 
 
@@ -209,51 +215,23 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.Fix
 @pytest.fixture(autouse=True)
 def _klamm_test(request: pytest.FixtureRequest) -> Iterator[None]:
     """Points the environment at the test's cluster before the test's other fixtures run."""
-    plain = [request.getfixturevalue(name) for name in _PLAIN_FIXTURES if name in request.fixturenames]
-    with contextlib.ExitStack() as stack:
-        for cluster in plain:
-            from ..deploy.local import LocalCluster
-
-            if isinstance(cluster, LocalCluster):  # a project may define these fixtures itself
-                addresses = Addresses(
-                    cluster.kafka_bootstrap_servers, cluster.bootstrap_servers, *cluster.registry_urls[:1]
-                )
-                stack.enter_context(_environment(variables_for(addresses, _pool(request.config).variables)))
-                _watch(request.node, cluster)
-        if "_klamm_kit" in request.fixturenames:
-            request.getfixturevalue("_klamm_kit")
-        yield
+    if "_klamm_kit" in request.fixturenames:
+        request.getfixturevalue("_klamm_kit")
+    yield
     if KIT not in request.node.stash:
         _pool(request.config).note_other_use()
-
-
-def _watch(item: pytest.Item, cluster: LocalCluster) -> None:
-    from ..deploy.machine.node_warnings import log_sizes
-
-    item.stash.setdefault(_CLUSTERS, []).append(cluster)
-    item.stash.setdefault(_LOG_SIZES, {}).update(log_sizes(cluster.layout.members))
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_teardown(item: pytest.Item) -> None:
     """Ends the test's faults before its fixtures end, so that their clients can close."""
-    kit = item.stash.get(KIT, None)
-    for cluster in item.stash.get(_CLUSTERS, ()):
-        item.addfinalizer(partial(_end_faults, kit) if kit and cluster is kit.cluster else partial(_heal, cluster))
+    if KIT in item.stash:
+        item.addfinalizer(partial(_end_faults, item.stash[KIT]))
 
 
 def _end_faults(kit: Kit) -> None:
     with contextlib.suppress(DeployError):  # the pool will run into the same error, and replace the cluster
         kit._end_faults()
-
-
-def _heal(cluster: LocalCluster) -> None:
-    from .healing import await_health, revive_nodes
-    from .waiting import WAIT_SECONDS_MAX
-
-    with _clear_errors():
-        if not cluster.is_closed and revive_nodes(cluster):
-            await_health(cluster, WAIT_SECONDS_MAX)
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -263,10 +241,12 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         short_traceback.shorten(call.excinfo)
     outcome = yield
     report: pytest.TestReport = outcome.get_result()
-    if _CLUSTERS not in item.stash:
+    error = call.excinfo.value if call.excinfo else None
+    if isinstance(error, pytest.FixtureLookupError) and error.argname in _REMOVED_FIXTURES:
+        report.longrepr = f"There is no fixture {error.argname}. Use {_REMOVED_FIXTURES[error.argname]}."
+    if (kit := item.stash.get(KIT, None)) is None:
         return
-    kit = item.stash.get(KIT, None)
-    if kit is not None and report.when == "call":
+    if report.when == "call":
         warned = warning_report.check(item, kit, report)
         if not report.passed:
             report.sections += [("Warnings about clients", text) for text in [warning_report.text_of(report)] if text]
@@ -274,9 +254,9 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
             report.outcome, report.longrepr = "failed", "\n".join(reasons)
     if report.failed and report.when != "teardown":
         # The error about a crashed program already ends with its output.
-        error = call.excinfo.exconly() if call.excinfo else report.longreprtext
+        shown = call.excinfo.exconly() if call.excinfo else report.longreprtext
         sections = _sections(item, kit)
-        report.sections += [(title, text) for title, text in sections if text and not error.endswith(f"\n{text}")]
+        report.sections += [(title, text) for title, text in sections if text and not shown.endswith(f"\n{text}")]
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
@@ -295,15 +275,13 @@ def _reasons_to_fail(item: pytest.Item, kit: Kit) -> list[str]:
     return reasons
 
 
-def _sections(item: pytest.Item, kit: Kit | None) -> Iterator[tuple[str, str]]:
+def _sections(item: pytest.Item, kit: Kit) -> Iterator[tuple[str, str]]:
     """The titles and texts for the report of a failed test. Empty ones are left out."""
     from ..deploy.machine.node_warnings import warnings_since
 
-    nodes = [node for cluster in item.stash[_CLUSTERS] for node in cluster.layout.members]
-    yield "Warnings of Klamm's nodes", "\n".join(warnings_since(nodes, item.stash[_LOG_SIZES]))
-    if kit is not None:
-        yield from kit._programs.outputs()
-        yield "Requests that Klamm has seen", _timeline(kit)
+    yield "Warnings of Klamm's nodes", "\n".join(warnings_since(kit.cluster.layout.members, item.stash[_LOG_SIZES]))
+    yield from kit._programs.outputs()
+    yield "Requests that Klamm has seen", _timeline(kit)
 
 
 def _timeline(kit: Kit) -> str:
@@ -311,52 +289,3 @@ def _timeline(kit: Kit) -> str:
         return kit.timeline() or (_NO_REQUESTS if kit._programs.all else "")
     except DeployError as error:  # the test's own failure matters more
         return f"They cannot be shown: {error}"
-
-
-# --- plain clusters ----------------------------------------------------------------------------------------------
-
-
-@pytest.fixture(scope="session")
-def klamm_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
-    """A running LocalCluster that all tests of the session share. Nodes that a test breaks are brought back."""
-    from ..deploy.local import LocalCluster
-
-    with LocalCluster(*_size(pytestconfig, controllers=3), spare=False) as cluster:
-        yield cluster
-
-
-@pytest.fixture(scope="session")
-def klamm_secure_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
-    """Like `klamm_cluster`, but clients need TLS and a login, and may do only what they are allowed to.
-
-    `client_settings` returns what a client needs, and `allow` gives its user a right until the session ends.
-    """
-    from ..deploy.local import LocalCluster
-
-    with LocalCluster(*_size(pytestconfig, controllers=3), secure=True) as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def klamm_clean_cluster(klamm_cluster: LocalCluster) -> Iterator[LocalCluster]:
-    """The cluster of `klamm_cluster`. After the test, the topics, groups and settings are as they were before.
-
-    A test should close its clients: one that goes on using a deleted topic creates it again.
-    """
-    from .cleaning import Baseline, clean, snapshot
-    from .kit_client import KitClient
-    from .waiting import wait_for
-
-    with contextlib.closing(KitClient(klamm_cluster)) as client:
-        before = wait_for(lambda: snapshot(client, Baseline([])), "a description of the cluster")
-        yield klamm_cluster
-        clean(client, Baseline([before]))
-
-
-@pytest.fixture
-def klamm_topic(klamm_clean_cluster: LocalCluster, request: pytest.FixtureRequest) -> str:
-    """The name of a topic that no other test uses, with the test's name in it. Its first use creates the topic."""
-    import uuid
-
-    name = re.sub(r"[^a-zA-Z0-9._-]+", "-", request.node.name)[:_NAME_LENGTH_MAX].strip("-")
-    return f"{name}-{uuid.uuid4().hex[:8]}"

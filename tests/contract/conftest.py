@@ -46,7 +46,7 @@ def one_broker() -> Iterator[LocalCluster]:
 @pytest.fixture(params=["three_brokers", "one_broker"])
 def cluster(request: pytest.FixtureRequest) -> LocalCluster:
     """Each test that asks for it runs against the shared cluster of three, and against one broker alone."""
-    name = "klamm_cluster" if request.param == "three_brokers" else "one_broker"
+    name = "plain_cluster" if request.param == "three_brokers" else "one_broker"
     started: LocalCluster = request.getfixturevalue(name)
     return started
 
@@ -58,9 +58,9 @@ def servers(cluster: LocalCluster) -> str:
 
 
 @pytest.fixture
-def three_servers(klamm_cluster: LocalCluster) -> str:
+def three_servers(plain_cluster: LocalCluster) -> str:
     """The Kafka addresses of the cluster of three, for what does not depend on how many brokers there are."""
-    return klamm_cluster.kafka_bootstrap_servers
+    return plain_cluster.kafka_bootstrap_servers
 
 
 @pytest.fixture(scope="module")

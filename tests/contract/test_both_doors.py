@@ -19,12 +19,12 @@ COUNT = 300
 
 
 @pytest.mark.parametrize("compression", ["none", "gzip", "snappy", "lz4", "zstd"])
-def test_from_grpc_to_kafka(klamm_cluster: LocalCluster, name: str, compression: str) -> None:
+def test_from_grpc_to_kafka(plain_cluster: LocalCluster, name: str, compression: str) -> None:
     chosen = None if compression == "none" else compression
-    with Producer(bootstrap_servers=klamm_cluster.bootstrap_servers, compression_type=chosen) as producer:
+    with Producer(bootstrap_servers=plain_cluster.bootstrap_servers, compression_type=chosen) as producer:
         for number in range(COUNT):
             producer.send(name, b"%d" % number, key=b"k", headers=[("h", b"1")], timestamp_ms=YESTERDAY_MS)
-    servers = klamm_cluster.kafka_bootstrap_servers
+    servers = plain_cluster.kafka_bootstrap_servers
     wanted = [b"%d" % number for number in range(COUNT)]
     reader = KafkaConsumer(name, bootstrap_servers=servers, auto_offset_reset="earliest")
     records = read(reader, COUNT)
@@ -38,13 +38,13 @@ def test_from_grpc_to_kafka(klamm_cluster: LocalCluster, name: str, compression:
 
 
 @pytest.mark.parametrize("compression", ["none", "gzip", "snappy", "lz4", "zstd"])
-def test_from_kafka_to_grpc(klamm_cluster: LocalCluster, name: str, compression: str) -> None:
-    servers = klamm_cluster.kafka_bootstrap_servers
+def test_from_kafka_to_grpc(plain_cluster: LocalCluster, name: str, compression: str) -> None:
+    servers = plain_cluster.kafka_bootstrap_servers
     producer = ConfluentProducer({"bootstrap.servers": servers, "compression.type": compression})
     for number in range(COUNT):
         producer.produce(name, b"%d" % number, key=b"k", headers={"h": b"1"}, timestamp=YESTERDAY_MS)
     assert producer.flush(30) == 0
-    with Consumer(bootstrap_servers=klamm_cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
+    with Consumer(bootstrap_servers=plain_cluster.bootstrap_servers, consumer_timeout_ms=20_000) as consumer:
         consumer.assign([TopicPartition(name, 0)])
         consumer.seek(TopicPartition(name, 0), 0)
         records = [record for _, record in zip(range(COUNT), consumer, strict=False)]

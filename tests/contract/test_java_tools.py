@@ -113,15 +113,15 @@ def test_share_groups(tools: KafkaTools, three_servers: str, name: str) -> None:
     assert rows("--list") == []
 
 
-def test_topics_settings_and_offsets(tools: KafkaTools, klamm_cluster: LocalCluster, name: str) -> None:
-    at = ("--bootstrap-server", klamm_cluster.kafka_bootstrap_servers)
+def test_topics_settings_and_offsets(tools: KafkaTools, plain_cluster: LocalCluster, name: str) -> None:
+    at = ("--bootstrap-server", plain_cluster.kafka_bootstrap_servers)
     sized = ("--partitions", "3", "--replication-factor", "3", "--config", "retention.ms=100000")
     assert "Created topic" in tools.run("kafka-topics", *at, "--create", "--topic", name, *sized)
-    wait_until_known_everywhere(klamm_cluster)
+    wait_until_known_everywhere(plain_cluster)
     wanted = "retention.ms=7200000,cleanup.policy=[compact,delete]"
     altered = tools.run("kafka-configs", *at, "--alter", "--topic", name, "--add-config", wanted)
     assert "Completed updating" in altered
-    wait_until_known_everywhere(klamm_cluster)
+    wait_until_known_everywhere(plain_cluster)
     shown = tools.run("kafka-topics", *at, "--describe", "--topic", name)
     assert "PartitionCount: 3\tReplicationFactor: 3" in shown
     assert shown.count("Leader: ") == 3
@@ -134,39 +134,39 @@ def test_topics_settings_and_offsets(tools: KafkaTools, klamm_cluster: LocalClus
     assert sum(int(line.split(":")[2]) for line in offsets.splitlines()) == 50
     assert tools.run("kafka-broker-api-versions", *at).count("(id: ") == 3
     tools.run("kafka-topics", *at, "--delete", "--topic", name)
-    wait_until_known_everywhere(klamm_cluster)
+    wait_until_known_everywhere(plain_cluster)
     assert name not in tools.run("kafka-topics", *at, "--list").split()
 
 
 def test_a_reassignment_is_executed_throttled_and_verified(
-    tools: KafkaTools, klamm_cluster: LocalCluster, name: str, tmp_path: Path
+    tools: KafkaTools, plain_cluster: LocalCluster, name: str, tmp_path: Path
 ) -> None:
     """The copy waits for its rate, and nothing else does. Once all is moved, the tool removes the throttles."""
-    servers, free = klamm_cluster.kafka_bootstrap_servers, f"{name}-free"
+    servers, free = plain_cluster.kafka_bootstrap_servers, f"{name}-free"
     wanted = tmp_path / "reassignment.json"
     wanted.write_text(json.dumps({"version": 1, "partitions": [{"topic": name, "partition": 0, "replicas": [2, 3]}]}))
     at = ("--bootstrap-server", servers, "--reassignment-json-file", str(wanted))
     with (
-        Admin(bootstrap_servers=klamm_cluster.bootstrap_servers) as admin,
-        KlammProducer(bootstrap_servers=klamm_cluster.bootstrap_servers, acks="all") as producer,
+        Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin,
+        KlammProducer(bootstrap_servers=plain_cluster.bootstrap_servers, acks="all") as producer,
     ):
         admin.create_topics([NewTopic(topic, replica_assignments={0: [1]}) for topic in (name, free)])
-        wait_until_known_everywhere(klamm_cluster)
+        wait_until_known_everywhere(plain_cluster)
         for _ in range(10):
             for sent in [producer.send(topic, b"x" * 10_000) for topic in (name, free)]:
                 sent.get(20)
         started = tools.run("kafka-reassign-partitions", *at, "--execute", "--throttle", "100")
         assert "throttle limit was set to 100 B/s" in started and "Successfully started" in started
         admin.alter_partition_reassignments({(free, 0): [2, 3]})
-        klamm_cluster.wait_until(lambda: _replicas(klamm_cluster, free) == [2, 3], what=f"{free}-0 to be moved")
+        plain_cluster.wait_until(lambda: _replicas(plain_cluster, free) == [2, 3], what=f"{free}-0 to be moved")
         producer.send(name, b"written while it moves").get(20)
-        assert 1 in _replicas(klamm_cluster, name)
+        assert 1 in _replicas(plain_cluster, name)
         faster = tools.run("kafka-reassign-partitions", *at, "--execute", "--additional", "--throttle", "100000000")
         assert "Successfully started" in faster
-        klamm_cluster.wait_until(lambda: _replicas(klamm_cluster, name) == [2, 3], what=f"{name}-0 to be moved")
-        wait_until_known_everywhere(klamm_cluster)
+        plain_cluster.wait_until(lambda: _replicas(plain_cluster, name) == [2, 3], what=f"{name}-0 to be moved")
+        wait_until_known_everywhere(plain_cluster)
         assert "is completed" in tools.run("kafka-reassign-partitions", *at, "--verify")
-        wait_until_known_everywhere(klamm_cluster)
+        wait_until_known_everywhere(plain_cluster)
         resources = (ConfigResource(ConfigResourceType.TOPIC, name), ConfigResource(ConfigResourceType.BROKER, "1"))
         for entries in admin.describe_configs(resources).values():
             assert {entry.source for entry in entries if ".throttled." in entry.name} == {"DEFAULT"}

@@ -33,14 +33,14 @@ def admin(servers: str, *arguments: str) -> object:
 
 
 @pytest.mark.full
-def test_topics(three_servers: str, klamm_cluster: LocalCluster, name: str) -> None:
+def test_topics(three_servers: str, plain_cluster: LocalCluster, name: str) -> None:
     admin(three_servers, "topics", "create", "-t", name, "--num-partitions", "2", "--replication-factor", "1")
-    wait_until_known_everywhere(klamm_cluster)
+    wait_until_known_everywhere(plain_cluster)
     assert name in json.dumps(admin(three_servers, "topics", "list"))
     assert name in json.dumps(admin(three_servers, "topics", "describe", "-t", name))
     assert "retention.ms" in json.dumps(admin(three_servers, "configs", "describe", "-r", "topic", "-n", name))
     admin(three_servers, "topics", "delete", "-t", name)
-    wait_until_known_everywhere(klamm_cluster)
+    wait_until_known_everywhere(plain_cluster)
     assert name not in json.dumps(admin(three_servers, "topics", "list"))
 
 

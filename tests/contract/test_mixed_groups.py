@@ -144,16 +144,16 @@ def produce(cluster: LocalCluster, topic: str, values: list[bytes]) -> None:
     ],
 )
 def test_one_group_holds_members_of_three_libraries(
-    klamm_cluster: LocalCluster, name: str, strategy: str, libraries: list[str]
+    plain_cluster: LocalCluster, name: str, strategy: str, libraries: list[str]
 ) -> None:
-    with Admin(bootstrap_servers=klamm_cluster.bootstrap_servers) as admin:
+    with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic(name, PARTITIONS)])
     # kafka-python, leading a group, does not ask again for a topic that the broker it asked had not heard of yet.
-    wait_until_known_everywhere(klamm_cluster)
+    wait_until_known_everywhere(plain_cluster)
     partitions = [(name, partition) for partition in range(PARTITIONS)]
-    mixed = Mixed(klamm_cluster, name, strategy)
+    mixed = Mixed(plain_cluster, name, strategy)
     values = [b"%d" % number for number in range(120)]
-    produce(klamm_cluster, name, values)
+    produce(plain_cluster, name, values)
     with ExitStack() as stack:
         members: list[Any] = []
         for library in libraries:
@@ -161,14 +161,14 @@ def test_one_group_holds_members_of_three_libraries(
             wait_for(lambda: shared_out(members, partitions), timeout_s=TIMEOUT_S)
         leader = members[0]
         more = [b"more %d" % number for number in range(60)]
-        produce(klamm_cluster, name, more)
+        produce(plain_cluster, name, more)
         wait_for(
             lambda: set(values + more) <= set(sum((one.values for one in members), Counter())), timeout_s=TIMEOUT_S
         )
         leader.close()
         wait_for(lambda: shared_out(members[1:], partitions), timeout_s=TIMEOUT_S)
         last = [b"last %d" % number for number in range(60)]
-        produce(klamm_cluster, name, last)
+        produce(plain_cluster, name, last)
         wait_for(lambda: set(last) <= set(sum((one.values for one in members[1:]), Counter())), timeout_s=TIMEOUT_S)
     if strategy == "cooperative-sticky":
         # What moved away before the end: a member gives up no more than the others lacked, and all of it at its close.

@@ -35,15 +35,15 @@ CALL_SECONDS = 20.0
 
 
 @pytest.fixture
-def allowed(klamm_secure_cluster: LocalCluster, name: str) -> str:
+def allowed(secure_cluster: LocalCluster, name: str) -> str:
     """The name of a topic and of a group that the user `app` may use."""
-    klamm_secure_cluster.allow("app", "write", "create", topic=name)
-    klamm_secure_cluster.allow("app", "read", topic=name, group=name)
+    secure_cluster.allow("app", "write", "create", topic=name)
+    secure_cluster.allow("app", "read", topic=name, group=name)
     return name
 
 
-def test_kafka_python(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
-    settings = klamm_secure_cluster.client_settings("kafka-python")
+def test_kafka_python(secure_cluster: LocalCluster, allowed: str) -> None:
+    settings = secure_cluster.client_settings("kafka-python")
     producer = KafkaProducer(**settings)
     assert producer.send(allowed, b"1").get(timeout=CALL_SECONDS).offset == 0
     producer.close()
@@ -52,8 +52,8 @@ def test_kafka_python(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
     consumer.close()
 
 
-def test_confluent_kafka(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
-    settings = klamm_secure_cluster.client_settings("confluent-kafka")
+def test_confluent_kafka(secure_cluster: LocalCluster, allowed: str) -> None:
+    settings = secure_cluster.client_settings("confluent-kafka")
     producer = Producer(settings)
     producer.produce(allowed, b"1")
     assert producer.flush(CALL_SECONDS) == 0
@@ -63,8 +63,8 @@ def test_confluent_kafka(klamm_secure_cluster: LocalCluster, allowed: str) -> No
     consumer.close()
 
 
-def test_aiokafka(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
-    settings = klamm_secure_cluster.client_settings("aiokafka")
+def test_aiokafka(secure_cluster: LocalCluster, allowed: str) -> None:
+    settings = secure_cluster.client_settings("aiokafka")
 
     async def main() -> None:
         async with asyncio.timeout(CALL_SECONDS), AIOKafkaProducer(**settings) as producer:
@@ -77,22 +77,22 @@ def test_aiokafka(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
 
 
 @pytest.mark.full
-def test_java(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
+def test_java(secure_cluster: LocalCluster, allowed: str) -> None:
     try:
         tools = KafkaTools()
     except NoKafkaToolsError as error:
         pytest.skip(str(error))
-    settings = settings_path(klamm_secure_cluster.data_folder, "java")
+    settings = settings_path(secure_cluster.data_folder, "java")
     lines = settings.read_text(encoding="utf-8").splitlines()
-    assert dict(line.split("=", 1) for line in lines) == klamm_secure_cluster.client_settings("java")
-    at = ("--bootstrap-server", klamm_secure_cluster.kafka_bootstrap_servers, "--command-config", str(settings))
+    assert dict(line.split("=", 1) for line in lines) == secure_cluster.client_settings("java")
+    at = ("--bootstrap-server", secure_cluster.kafka_bootstrap_servers, "--command-config", str(settings))
     tools.run("kafka-console-producer", *at, "--topic", allowed, given="1\n")
     consume = ("--topic", allowed, "--group", allowed, "--from-beginning", "--max-messages", "1")
     assert tools.run("kafka-console-consumer", *at, *consume, "--timeout-ms", "20000").split() == ["1"]
 
 
-def test_klamms_own_clients(klamm_secure_cluster: LocalCluster, allowed: str) -> None:
-    settings = klamm_secure_cluster.client_settings("klamm")
+def test_klamms_own_clients(secure_cluster: LocalCluster, allowed: str) -> None:
+    settings = secure_cluster.client_settings("klamm")
     with klamm_client.Producer(**settings) as producer:
         assert producer.send(allowed, b"1").get(timeout=CALL_SECONDS).offset == 0
     with klamm_client.Consumer(allowed, auto_offset_reset="earliest", group_id=allowed, **settings) as consumer:
@@ -100,30 +100,30 @@ def test_klamms_own_clients(klamm_secure_cluster: LocalCluster, allowed: str) ->
 
 
 @pytest.mark.usefixtures("allowed")
-def test_nobody_writes_to_a_topic_that_is_only_readable(klamm_secure_cluster: LocalCluster, name: str) -> None:
+def test_nobody_writes_to_a_topic_that_is_only_readable(secure_cluster: LocalCluster, name: str) -> None:
     name += "-readable"
-    klamm_secure_cluster.allow("app", "read", topic=name)
-    with klamm_client.Admin(**klamm_secure_cluster.client_settings("klamm", "admin")) as admin:
+    secure_cluster.allow("app", "read", topic=name)
+    with klamm_client.Admin(**secure_cluster.client_settings("klamm", "admin")) as admin:
         admin.create_topics([klamm_client.NewTopic(name, 1)])
-    producer = KafkaProducer(**klamm_secure_cluster.client_settings("kafka-python"))
+    producer = KafkaProducer(**secure_cluster.client_settings("kafka-python"))
     with pytest.raises(TopicAuthorizationFailedError):
         producer.send(name, b"1").get(timeout=CALL_SECONDS)
     producer.close()
     with (
-        klamm_client.Producer(**klamm_secure_cluster.client_settings("klamm")) as own,
+        klamm_client.Producer(**secure_cluster.client_settings("klamm")) as own,
         pytest.raises(KlammTopicAuthorizationFailedError),
     ):
         own.send(name, b"1").get(timeout=CALL_SECONDS)
 
 
 def test_t38_librdkafka_aborts_a_transaction_whose_first_partition_was_refused(
-    klamm_secure_cluster: LocalCluster, allowed: str
+    secure_cluster: LocalCluster, allowed: str
 ) -> None:
     """The coordinator knows of no open transaction then, and the usual error for that would stop the producer."""
     forbidden = f"{allowed}-forbidden"
-    klamm_secure_cluster.allow("app", "create", "describe", topic=forbidden)
-    klamm_secure_cluster.allow("app", "write", transactional_id=allowed)
-    producer = Producer({**klamm_secure_cluster.client_settings("confluent-kafka"), "transactional.id": allowed})
+    secure_cluster.allow("app", "create", "describe", topic=forbidden)
+    secure_cluster.allow("app", "write", transactional_id=allowed)
+    producer = Producer({**secure_cluster.client_settings("confluent-kafka"), "transactional.id": allowed})
     producer.init_transactions(CALL_SECONDS)
     for _ in ("as the first transaction", "after a commit"):
         producer.begin_transaction()
@@ -137,24 +137,24 @@ def test_t38_librdkafka_aborts_a_transaction_whose_first_partition_was_refused(
         producer.commit_transaction(CALL_SECONDS)
 
 
-def test_the_program_on_the_page_about_tests(klamm_secure_cluster: LocalCluster) -> None:
+def test_the_program_on_the_page_about_tests(secure_cluster: LocalCluster) -> None:
     names: dict[str, Any] = {}
     exec(sample("testing-secure"), names)
-    with Kit(klamm_secure_cluster) as kit:
+    with Kit(secure_cluster) as kit:
         names["test_the_app_writes_invoices_but_no_orders"](kit)
 
 
-def test_a_wrong_password_is_refused_at_both_ports(klamm_secure_cluster: LocalCluster) -> None:
-    before = {listener: failed_logins(klamm_secure_cluster, listener) for listener in ("KAFKA", "GRPC")}
+def test_a_wrong_password_is_refused_at_both_ports(secure_cluster: LocalCluster) -> None:
+    before = {listener: failed_logins(secure_cluster, listener) for listener in ("KAFKA", "GRPC")}
     errors: list[KafkaError] = []
     wrong = {"sasl.password": "wrong", "error_cb": errors.append, "log_level": 0}
-    producer = Producer(klamm_secure_cluster.client_settings("confluent-kafka") | wrong)
+    producer = Producer(secure_cluster.client_settings("confluent-kafka") | wrong)
     wait_for(lambda: producer.poll(0.1) is not None and bool(errors))
     assert errors[0].code() == KafkaError._AUTHENTICATION
-    settings = klamm_secure_cluster.client_settings("klamm") | {"sasl_plain_password": "wrong"}
+    settings = secure_cluster.client_settings("klamm") | {"sasl_plain_password": "wrong"}
     with pytest.raises(SaslAuthenticationFailedError), klamm_client.Admin(**settings) as admin:
         admin.list_topics()
-    assert all(failed_logins(klamm_secure_cluster, listener) > count for listener, count in before.items())
+    assert all(failed_logins(secure_cluster, listener) > count for listener, count in before.items())
 
 
 def failed_logins(cluster: LocalCluster, listener: str) -> float:
@@ -168,10 +168,10 @@ def failed_logins(cluster: LocalCluster, listener: str) -> float:
 
 
 @pytest.mark.parametrize("mechanism", ["SCRAM-SHA-256", "PLAIN"])
-def test_a_new_user_with_another_mechanism(klamm_secure_cluster: LocalCluster, name: str, mechanism: str) -> None:
-    password = klamm_secure_cluster.add_user(name, 'with "quotes" and \\')
-    klamm_secure_cluster.allow(name, "write", "create", topic=f"{name[:-1]}*")
-    settings = klamm_secure_cluster.client_settings("confluent-kafka", name, mechanism)
+def test_a_new_user_with_another_mechanism(secure_cluster: LocalCluster, name: str, mechanism: str) -> None:
+    password = secure_cluster.add_user(name, 'with "quotes" and \\')
+    secure_cluster.allow(name, "write", "create", topic=f"{name[:-1]}*")
+    settings = secure_cluster.client_settings("confluent-kafka", name, mechanism)
     assert settings["sasl.password"] == password
     outcomes: list[Any] = []
     producer = Producer(settings)
@@ -179,9 +179,9 @@ def test_a_new_user_with_another_mechanism(klamm_secure_cluster: LocalCluster, n
     assert producer.flush(CALL_SECONDS) == 0 and outcomes == [None]
 
 
-def test_nothing_is_open_to_those_without_a_login(klamm_secure_cluster: LocalCluster) -> None:
-    layout = klamm_secure_cluster.layout
-    pids = {node.pid for node in klamm_secure_cluster.nodes()}
+def test_nothing_is_open_to_those_without_a_login(secure_cluster: LocalCluster) -> None:
+    layout = secure_cluster.layout
+    pids = {node.pid for node in secure_cluster.nodes()}
     listening = {
         connection.laddr.port
         for pid in pids
@@ -201,12 +201,12 @@ def test_nothing_is_open_to_those_without_a_login(klamm_secure_cluster: LocalClu
             next(reflect(iter([b""]), timeout=CALL_SECONDS))
 
 
-def test_only_their_owner_can_read_the_secrets(klamm_secure_cluster: LocalCluster) -> None:
-    folder = klamm_secure_cluster.data_folder / "security"
+def test_only_their_owner_can_read_the_secrets(secure_cluster: LocalCluster) -> None:
+    folder = secure_cluster.data_folder / "security"
     paths = [folder, *folder.rglob("*")]
     assert {path.stat().st_mode & 0o077 for path in paths} == {0}
-    assert {settings_path(klamm_secure_cluster.data_folder, client) for client in FILES} <= set(paths)
-    for node in klamm_secure_cluster.nodes():
+    assert {settings_path(secure_cluster.data_folder, client) for client in FILES} <= set(paths)
+    for node in secure_cluster.nodes():
         assert not any("password=" in word for word in psutil.Process(node.pid).cmdline())
 
 

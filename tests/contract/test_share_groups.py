@@ -102,17 +102,17 @@ def test_a_slow_record_does_not_stop_its_partition_and_comes_again_when_its_work
         assert accept(quick, 1) == [0]
 
 
-def test_accepts_outlive_a_killed_leader(klamm_cluster: LocalCluster, three_servers: str, name: str) -> None:
+def test_accepts_outlive_a_killed_leader(plain_cluster: LocalCluster, three_servers: str, name: str) -> None:
     queue(three_servers, name, 10, {"share.acquire.mode": "record_limit"})
-    leader = klamm_cluster.wait_until(lambda: klamm_cluster.leader_of(name))
+    leader = plain_cluster.wait_until(lambda: plain_cluster.leader_of(name))
     with worker(three_servers, name, {"max.poll.records": 4}) as consumer:
         assert accept(consumer, 4) == [0, 1, 2, 3]
         held = next_records(consumer)
-        klamm_cluster.kill(leader)
+        plain_cluster.kill(leader)
         try:
             for message in held:
                 consumer.acknowledge(message, AcknowledgeType.ACCEPT)
             assert None not in consumer.commit_sync(SECONDS_MAX).values()
             assert accept(consumer, 6) == [4, 5, 6, 7, 8, 9]
         finally:
-            klamm_cluster.start_node(leader)
+            plain_cluster.start_node(leader)

@@ -13,35 +13,35 @@ from klamm.deploy.local import LocalCluster
 pytestmark = pytest.mark.integration
 
 
-def test_the_state_follows_a_killed_coordinator(klamm_cluster: LocalCluster, three_servers: str, name: str) -> None:
+def test_the_state_follows_a_killed_coordinator(plain_cluster: LocalCluster, three_servers: str, name: str) -> None:
     create_topic(three_servers, name)
     configure_group(three_servers, name, {"share.auto.offset.reset": "earliest", "share.acquire.mode": "record_limit"})
     send(three_servers, name, range(15))
-    admin = Admin(bootstrap_servers=klamm_cluster.bootstrap_servers)
+    admin = Admin(bootstrap_servers=plain_cluster.bootstrap_servers)
     with admin, worker(three_servers, name, {"max.poll.records": 5}) as consumer:
         assert accept(consumer, 5) == list(range(5))
         number = partition_of(name, len(admin.describe_topics([OFFSETS_TOPIC])[0].partitions))
-        coordinator = klamm_cluster.wait_until(lambda: klamm_cluster.leader_of(OFFSETS_TOPIC, number))
+        coordinator = plain_cluster.wait_until(lambda: plain_cluster.leader_of(OFFSETS_TOPIC, number))
         # Locks outlive a coordinator, but not a leader.
-        held = next_records(consumer) if coordinator != klamm_cluster.leader_of(name) else []
-        klamm_cluster.kill(coordinator)
+        held = next_records(consumer) if coordinator != plain_cluster.leader_of(name) else []
+        plain_cluster.kill(coordinator)
         try:
             done = decide(consumer, held) if held else []
             assert done + accept(consumer, 10 - len(done)) == list(range(5, 15))
             assert list(admin.list_share_group_offsets(name).values()) == [ShareOffsets(15, 15, lag=0)]
         finally:
-            klamm_cluster.start_node(coordinator)
+            plain_cluster.start_node(coordinator)
 
 
-def test_a_join_without_a_leader_skips_nothing(klamm_cluster: LocalCluster, three_servers: str, name: str) -> None:
-    with Admin(bootstrap_servers=klamm_cluster.bootstrap_servers) as admin:
+def test_a_join_without_a_leader_skips_nothing(plain_cluster: LocalCluster, three_servers: str, name: str) -> None:
+    with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic(name, replication_factor=1)])
         send(three_servers, name, range(10))
-        leader = klamm_cluster.wait_until(lambda: klamm_cluster.leader_of(name))
-        klamm_cluster.kill(leader)
+        leader = plain_cluster.wait_until(lambda: plain_cluster.leader_of(name))
+        plain_cluster.kill(leader)
         try:
             # librdkafka can hang in close() while it takes up its first assignment, so this member is the SDK's.
-            with ShareConsumer(name, group_id=name, bootstrap_servers=klamm_cluster.bootstrap_servers) as queue:
+            with ShareConsumer(name, group_id=name, bootstrap_servers=plain_cluster.bootstrap_servers) as queue:
 
                 def offsets() -> list[ShareOffsets]:
                     assert not queue.poll(50)
@@ -50,9 +50,9 @@ def test_a_join_without_a_leader_skips_nothing(klamm_cluster: LocalCluster, thre
                     except GroupIdNotFoundError:
                         return []
 
-                assert klamm_cluster.wait_until(offsets) == [ShareOffsets(None)]
+                assert plain_cluster.wait_until(offsets) == [ShareOffsets(None)]
         finally:
-            klamm_cluster.start_node(leader)
+            plain_cluster.start_node(leader)
     send(three_servers, name, range(10, 15), timestamp=1_000)
     with worker(three_servers, name) as consumer:
         assert accept(consumer, 5) == list(range(10, 15))

@@ -20,9 +20,9 @@ TIMEOUT_MS = 2_000
 """Long enough for the first record on a busy machine."""
 
 
-def test_t26_each_library_says_whether_its_producer_can_go_on(klamm_cluster: LocalCluster, name: str) -> None:
+def test_t26_each_library_says_whether_its_producer_can_go_on(plain_cluster: LocalCluster, name: str) -> None:
     """confluent-kafka aborts and goes on. The others cannot, and raise the error that their users know from Kafka."""
-    asyncio.run(_commit_too_late(klamm_cluster, name))
+    asyncio.run(_commit_too_late(plain_cluster, name))
 
 
 async def _commit_too_late(cluster: LocalCluster, name: str) -> None:

@@ -100,20 +100,20 @@ def in_sync(cluster: LocalCluster) -> list[tuple[int, ...]]:
         return [partition.isr for partition in admin.describe_topics(["invoices"])[0].partitions]
 
 
-def test_t23_a_process_that_was_replaced_commits_nothing_more(klamm_cluster: LocalCluster, klamm_topic: str) -> None:
-    settings = {"bootstrap_servers": klamm_cluster.bootstrap_servers, "transactional_id": klamm_topic}
+def test_t23_a_process_that_was_replaced_commits_nothing_more(plain_cluster: LocalCluster, fresh_topic: str) -> None:
+    settings = {"bootstrap_servers": plain_cluster.bootstrap_servers, "transactional_id": fresh_topic}
     with Producer(**settings) as old, Producer(**settings) as new:
         old.begin_transaction()
-        old.send(klamm_topic, b"old").get(30)
+        old.send(fresh_topic, b"old").get(30)
         with new.transaction():
-            new.send(klamm_topic, b"new")
+            new.send(fresh_topic, b"new")
         with pytest.raises(ProducerFencedError):
             old.commit_transaction()
         with pytest.raises(KafkaError):
-            old.send(klamm_topic, b"old")
+            old.send(fresh_topic, b"old")
     with Consumer(
-        klamm_topic,
-        bootstrap_servers=klamm_cluster.bootstrap_servers,
+        fresh_topic,
+        bootstrap_servers=plain_cluster.bootstrap_servers,
         auto_offset_reset="earliest",
         isolation_level="read_committed",
         consumer_timeout_ms=2000,
@@ -122,52 +122,52 @@ def test_t23_a_process_that_was_replaced_commits_nothing_more(klamm_cluster: Loc
 
 
 def test_readers_go_on_without_waiting_for_the_time_out_of_a_program_that_was_killed(
-    klamm_cluster: LocalCluster, klamm_topic: str
+    plain_cluster: LocalCluster, fresh_topic: str
 ) -> None:
-    servers = klamm_cluster.bootstrap_servers
-    command = [sys.executable, "-c", WRITER, servers, klamm_topic]
+    servers = plain_cluster.bootstrap_servers
+    command = [sys.executable, "-c", WRITER, servers, fresh_topic]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as writer:
         assert writer.stdout is not None
         assert writer.stdout.readline() == "open\n"
         writer.kill()
     with Producer(bootstrap_servers=servers) as producer:
-        producer.send(klamm_topic, b"after", partition=0)
+        producer.send(fresh_topic, b"after", partition=0)
     settings = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
     found: list[bytes | None] = []
-    with Consumer(klamm_topic, bootstrap_servers=servers, **settings) as consumer:
+    with Consumer(fresh_topic, bootstrap_servers=servers, **settings) as consumer:
         while len(found) < 2:  # the transaction may stay open for longer than the test
             found += [record.value for records in consumer.poll(1000).values() for record in records]
     assert found == [b"committed", b"after"]
 
 
-def test_b8_operators_find_and_end_what_keeps_readers_waiting(klamm_cluster: LocalCluster, klamm_topic: str) -> None:
-    servers = klamm_cluster.bootstrap_servers
+def test_b8_operators_find_and_end_what_keeps_readers_waiting(plain_cluster: LocalCluster, fresh_topic: str) -> None:
+    servers = plain_cluster.bootstrap_servers
 
     def klamm(*arguments: str) -> str:
         done = run_klamm(*arguments, "--bootstrap-servers", servers, answer="committed\n")
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    find, abort = (line.split()[1:] for line in sample("transactions-abort", {"billing-1": klamm_topic}).splitlines())
+    find, abort = (line.split()[1:] for line in sample("transactions-abort", {"billing-1": fresh_topic}).splitlines())
     with (
-        Producer(bootstrap_servers=servers, transactional_id=klamm_topic, client_id="dead one") as dead,
+        Producer(bootstrap_servers=servers, transactional_id=fresh_topic, client_id="dead one") as dead,
         Admin(bootstrap_servers=servers) as admin,
     ):
         for by_partition in (True, False):
             dead.begin_transaction()
-            dead.send(klamm_topic, b"open").get(30)
+            dead.send(fresh_topic, b"open").get(30)
             shown = klamm(*find, "--older-than", "0")
-            assert f"klamm transactions abort --bootstrap-servers {servers} {klamm_topic}" in shown
+            assert f"klamm transactions abort --bootstrap-servers {servers} {fresh_topic}" in shown
             assert "dead one" in shown
-            klamm("produce", klamm_topic, "--transactional")
+            klamm("produce", fresh_topic, "--transactional")
             if by_partition:
-                [found] = [each for each in admin.list_open_transactions() if each.topic_partition.topic == klamm_topic]
+                [found] = [each for each in admin.list_open_transactions() if each.topic_partition.topic == fresh_topic]
                 admin.abort_transaction(found.abort_spec)
                 dead.abort_transaction()
             else:
                 klamm(*abort)
                 with pytest.raises(ProducerFencedError):
                     dead.commit_transaction()
-    assert klamm_topic not in klamm("transactions", "find-hanging", "--older-than", "0")
+    assert fresh_topic not in klamm("transactions", "find-hanging", "--older-than", "0")
     committed = ("--from-beginning", "--exit-at-end", "--isolation-level", "read_committed")
-    assert klamm("consume", klamm_topic, *committed) == "committed\n" * 2
+    assert klamm("consume", fresh_topic, *committed) == "committed\n" * 2

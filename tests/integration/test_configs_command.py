@@ -12,9 +12,9 @@ from klamm.deploy.local import LocalCluster
 pytestmark = pytest.mark.integration
 
 
-def test_cluster_wide_defaults(klamm_cluster: LocalCluster, klamm_topic: str) -> None:
+def test_cluster_wide_defaults(plain_cluster: LocalCluster, fresh_topic: str) -> None:
     def run(command: str, code: int = 0) -> str:
-        done = run_klamm(*command.split(), environment={"KLAMM_BOOTSTRAP_SERVERS": klamm_cluster.bootstrap_servers})
+        done = run_klamm(*command.split(), environment={"KLAMM_BOOTSTRAP_SERVERS": plain_cluster.bootstrap_servers})
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
 
@@ -22,7 +22,7 @@ def test_cluster_wide_defaults(klamm_cluster: LocalCluster, klamm_topic: str) ->
         found: dict[str, str] = json.loads(run("configs describe --json"))
         return found
 
-    run(f"topics create {klamm_topic}")
+    run(f"topics create {fresh_topic}")
     assert "No cluster-wide default has been changed" in run("configs describe")
     assert "log.retention.ms" in run("configs describe --all")
     shown, describe = (line.removeprefix("klamm ") for line in sample("configs-default").splitlines())

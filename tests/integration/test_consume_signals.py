@@ -16,20 +16,20 @@ pytestmark = pytest.mark.integration
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_consumer_whose_terminal_is_closed_leaves_its_group(
-    klamm_cluster: LocalCluster, klamm_topic: str, number: signal.Signals
+    plain_cluster: LocalCluster, fresh_topic: str, number: signal.Signals
 ) -> None:
-    servers = klamm_cluster.bootstrap_servers
+    servers = plain_cluster.bootstrap_servers
     with Producer(bootstrap_servers=servers) as producer, Admin(bootstrap_servers=servers) as admin:
-        producer.send(klamm_topic, b"home").get()
-        command = [str(KLAMM), "consume", klamm_topic, "--group", klamm_topic, "--from-beginning"]
+        producer.send(fresh_topic, b"home").get()
+        command = [str(KLAMM), "consume", fresh_topic, "--group", fresh_topic, "--from-beginning"]
         with subprocess.Popen([*command, "--bootstrap-servers", servers], stdout=subprocess.PIPE) as consumer:
             assert consumer.stdout is not None
             try:
-                assert wait_for(lambda: klamm_topic in [group.group_id for group in admin.list_consumer_groups()])
-                assert wait_for(lambda: admin.describe_consumer_groups([klamm_topic])[klamm_topic].members)
+                assert wait_for(lambda: fresh_topic in [group.group_id for group in admin.list_consumer_groups()])
+                assert wait_for(lambda: admin.describe_consumer_groups([fresh_topic])[fresh_topic].members)
                 consumer.send_signal(number)
                 consumer.send_signal(number)  # `timeout` and shells send it twice
                 assert consumer.wait(30) == 0
             finally:
                 consumer.kill()
-        assert not admin.describe_consumer_groups([klamm_topic])[klamm_topic].members
+        assert not admin.describe_consumer_groups([fresh_topic])[fresh_topic].members

@@ -43,8 +43,8 @@ def next_message(output: IO[str]) -> Any:
     return json.loads("".join(lines))
 
 
-def test_grpcurl(klamm_cluster: LocalCluster, name: str, tmp_path: Path) -> None:
-    address = {ADDRESS: first_broker(klamm_cluster)}
+def test_grpcurl(plain_cluster: LocalCluster, name: str, tmp_path: Path) -> None:
+    address = {ADDRESS: first_broker(plain_cluster)}
     publish = with_grpcurl(sample("grpc-publish", address | {"greetings": name}))
     assert json.loads(run_shell(publish, tmp_path)) == {"records": [{}]}
     read = json.loads(run_shell(with_grpcurl(sample("grpc-read", address | {"greetings": name})), tmp_path))
@@ -64,18 +64,18 @@ def test_grpcurl(klamm_cluster: LocalCluster, name: str, tmp_path: Path) -> None
     assert stream.returncode == 0
 
 
-def test_generated_stubs(klamm_cluster: LocalCluster, name: str, tmp_path: Path) -> None:
+def test_generated_stubs(plain_cluster: LocalCluster, name: str, tmp_path: Path) -> None:
     installed = node_project(sample("grpc-node-install"))
     shutil.copy(installed / "package.json", tmp_path)
     (tmp_path / "node_modules").symlink_to(installed / "node_modules")
-    program = sample("grpc-node-program", {ADDRESS: first_broker(klamm_cluster), "greetings": name, "greeters": name})
+    program = sample("grpc-node-program", {ADDRESS: first_broker(plain_cluster), "greetings": name, "greeters": name})
     (tmp_path / "greet.js").write_text(program, encoding="utf-8")
     (shown,) = (each.text for each in samples_of(ROOT / "docs/use/grpc.md") if each.language == "text")
     quiet = {"npm_config_update_notifier": "false"}
     assert run_shell(sample("grpc-proto") + sample("grpc-node-run"), tmp_path, quiet) == shown
 
 
-def test_login(klamm_secure_cluster: LocalCluster, name: str, tmp_path: Path) -> None:
-    (tmp_path / ".klamm").symlink_to(klamm_secure_cluster.data_folder)
-    commands = sample("grpc-login", {ADDRESS: first_broker(klamm_secure_cluster), "greetings": name})
+def test_login(secure_cluster: LocalCluster, name: str, tmp_path: Path) -> None:
+    (tmp_path / ".klamm").symlink_to(secure_cluster.data_folder)
+    commands = sample("grpc-login", {ADDRESS: first_broker(secure_cluster), "greetings": name})
     assert len(json.loads(run_shell(with_grpcurl(sample("grpc-proto") + commands), tmp_path))["records"]) == 1

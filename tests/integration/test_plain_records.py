@@ -25,16 +25,16 @@ NONE, NOT_HELD = ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE
 
 
 @pytest.fixture
-def clients(klamm_cluster: LocalCluster) -> Iterator[dict[int, PlainClient]]:
+def clients(plain_cluster: LocalCluster) -> Iterator[dict[int, PlainClient]]:
     """By broker."""
     with ExitStack() as stack:
-        addresses = enumerate(klamm_cluster.bootstrap_servers.split(","), 1)
+        addresses = enumerate(plain_cluster.bootstrap_servers.split(","), 1)
         yield {broker: stack.enter_context(PlainClient(address)) for broker, address in addresses}
 
 
 @pytest.fixture
-def admin(klamm_cluster: LocalCluster) -> Iterator[Admin]:
-    with Admin(bootstrap_servers=klamm_cluster.bootstrap_servers) as admin:
+def admin(plain_cluster: LocalCluster) -> Iterator[Admin]:
+    with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         yield admin
 
 
@@ -70,10 +70,10 @@ def test_every_broker_writes_and_reads_every_partition(admin: Admin, clients: di
 
 
 def test_read_committed_passes_over_aborted_records(
-    klamm_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
+    plain_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
 ) -> None:
     topic = new_topic(admin, 1)
-    servers = klamm_cluster.bootstrap_servers
+    servers = plain_cluster.bootstrap_servers
     with Producer(bootstrap_servers=servers, transactional_id=topic, compression_type="zstd") as producer:
         producer.init_transactions()
         for value, end in ((b"no" * 5_000, producer.abort_transaction), (b"yes", producer.commit_transaction)):
@@ -121,9 +121,9 @@ def test_a_failed_publish_says_what_was_written(admin: Admin, clients: dict[int,
         clients[1].publish(topic, records[2])
 
 
-def test_mistakes_are_explained(klamm_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]) -> None:
+def test_mistakes_are_explained(plain_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]) -> None:
     topic, client = new_topic(admin, 1), clients[1]
-    with Consumer(bootstrap_servers=klamm_cluster.bootstrap_servers, group_id=topic) as consumer:
+    with Consumer(bootstrap_servers=plain_cluster.bootstrap_servers, group_id=topic) as consumer:
         consumer.assign([TopicPartition(topic, 0)])
         consumer.commit({TopicPartition(topic, 0): 0})
     mistakes = {
@@ -142,7 +142,7 @@ def test_mistakes_are_explained(klamm_cluster: LocalCluster, admin: Admin, clien
 
 
 def test_a_worker_gets_what_it_asks_for_and_holds_no_more(
-    klamm_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
+    plain_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
 ) -> None:
     topic = new_topic(admin)
     first, second = clients[1].join(topic, topic), clients[2].join(topic, topic)
@@ -169,7 +169,7 @@ def test_a_worker_gets_what_it_asks_for_and_holds_no_more(
     assert not first.jobs and not second.jobs
     wait_for(lambda: admin.describe_share_groups([topic])[topic].state == "Empty")
     assert [each.lag for each in admin.list_share_group_offsets(topic).values()] == [0, 0, 0]
-    with urlopen(klamm_cluster.metrics_urls[0], timeout=30) as metrics:
+    with urlopen(plain_cluster.metrics_urls[0], timeout=30) as metrics:
         assert b'request="TakeJobs"' in metrics.read()
 
 
@@ -184,11 +184,11 @@ def test_a_missing_topic_is_waited_for(admin: Admin, clients: dict[int, PlainCli
 
 
 def test_a_record_that_cannot_be_decoded_is_reported_and_given_up(
-    klamm_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
+    plain_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
 ) -> None:
     topic = new_topic(admin, 1)
     worker = clients[1].join(topic, topic)
-    with Producer(bootstrap_servers=klamm_cluster.bootstrap_servers) as producer:
+    with Producer(bootstrap_servers=plain_cluster.bootstrap_servers) as producer:
         for value, count in ((b"before", 0), (b"bad", 10_001), (b"after", 0)):
             producer.send(topic, value, headers=[("h", b"")] * count)
     assert [each.value for each in clients[2].read(topic).records] == [b"before"]
@@ -204,12 +204,12 @@ def test_a_record_that_cannot_be_decoded_is_reported_and_given_up(
     assert f"offsets 1 to 1 of {topic}-0 cannot be decoded" in worker.warnings[0]
 
 
-def test_a_broker_dies(klamm_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]) -> None:
+def test_a_broker_dies(plain_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]) -> None:
     """It leads a partition, coordinates the group, and has the stream of a worker."""
     topic = new_topic(admin)
     clients[1].join(topic, topic).leave()
     coordinator = admin.describe_share_groups([topic])[topic].coordinator
-    victim = klamm_cluster.bootstrap_servers.split(",").index(coordinator) + 1
+    victim = plain_cluster.bootstrap_servers.split(",").index(coordinator) + 1
     doomed = clients[victim].join(topic, topic)
     client = clients[victim % 3 + 1]
     survivor = client.join(topic, topic)
@@ -227,7 +227,7 @@ def test_a_broker_dies(klamm_cluster: LocalCluster, admin: Admin, clients: dict[
 
     with ThreadPoolExecutor() as pool:
         publishing = pool.submit(publish)
-        klamm_cluster.kill(victim)
+        plain_cluster.kill(victim)
         has_died.set()
         publishing.result()
     try:
@@ -242,11 +242,11 @@ def test_a_broker_dies(klamm_cluster: LocalCluster, admin: Admin, clients: dict[
         assert sorted(job.record.value for job in taken) == sorted(each.value for each in sent)
         survivor.leave()
     finally:
-        klamm_cluster.start_node(victim)
+        plain_cluster.start_node(victim)
 
 
-def test_rights_and_quotas_hold_for_open_streams(klamm_secure_cluster: LocalCluster) -> None:
-    cluster, user = klamm_secure_cluster, f"plain-{uuid4().hex[:8]}"
+def test_rights_and_quotas_hold_for_open_streams(secure_cluster: LocalCluster) -> None:
+    cluster, user = secure_cluster, f"plain-{uuid4().hex[:8]}"
     cluster.add_user(user)
     with Admin(**cluster.client_settings("klamm", "admin")) as admin:
         topic = new_topic(admin, 1)
@@ -273,8 +273,8 @@ def test_rights_and_quotas_hold_for_open_streams(klamm_secure_cluster: LocalClus
         admin.alter_client_quotas([ClientQuota({"user": user}, {"producer_byte_rate": None})])
 
 
-def test_calls_that_wait_get_nothing_after_their_user_is_removed(klamm_secure_cluster: LocalCluster) -> None:
-    cluster, user = klamm_secure_cluster, f"plain-{uuid4().hex[:8]}"
+def test_calls_that_wait_get_nothing_after_their_user_is_removed(secure_cluster: LocalCluster) -> None:
+    cluster, user = secure_cluster, f"plain-{uuid4().hex[:8]}"
     cluster.add_user(user)
     as_admin = cluster.client_settings("klamm", "admin")
     with Admin(**as_admin) as admin:
@@ -295,8 +295,8 @@ def test_calls_that_wait_get_nothing_after_their_user_is_removed(klamm_secure_cl
 
 
 @pytest.mark.parametrize("first", ["read", "job"])
-def test_records_and_jobs_share_the_quota_for_fetching(klamm_secure_cluster: LocalCluster, first: str) -> None:
-    cluster, user = klamm_secure_cluster, f"plain-{uuid4().hex[:8]}"
+def test_records_and_jobs_share_the_quota_for_fetching(secure_cluster: LocalCluster, first: str) -> None:
+    cluster, user = secure_cluster, f"plain-{uuid4().hex[:8]}"
     as_admin = cluster.client_settings("klamm", "admin")
     cluster.add_user(user)
     with Admin(**as_admin) as admin:

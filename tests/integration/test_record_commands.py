@@ -23,9 +23,9 @@ Run = Callable[..., str]
 
 
 @pytest.fixture
-def run(klamm_cluster: LocalCluster) -> Run:
+def run(plain_cluster: LocalCluster) -> Run:
     def run(command: str, typed: str = "", code: int = 0) -> str:
-        variables = {"KLAMM_BOOTSTRAP_SERVERS": klamm_cluster.bootstrap_servers}
+        variables = {"KLAMM_BOOTSTRAP_SERVERS": plain_cluster.bootstrap_servers}
         words = shlex.split(command, comments=True)
         done = run_klamm(*words, answer=typed, environment=variables, is_known=True)
         assert done.returncode == code, done.stdout + done.stderr
@@ -34,7 +34,7 @@ def run(klamm_cluster: LocalCluster) -> Run:
     return run
 
 
-@pytest.mark.usefixtures("klamm_clean_cluster")
+@pytest.mark.usefixtures("clean_cluster")
 def test_the_recipes_of_the_page(run: Run) -> None:
     def run_line(line: str) -> str:
         shown = ""
@@ -56,7 +56,7 @@ def test_the_recipes_of_the_page(run: Run) -> None:
     assert sorted(both) == ["copy:ann:bread", "copy:ann:tea", "copy:bob:milk", "orders:ann:bread"]
 
 
-def test_a_copy_is_exact(run: Run, klamm_cluster: LocalCluster, klamm_topic: str) -> None:
+def test_a_copy_is_exact(run: Run, plain_cluster: LocalCluster, fresh_topic: str) -> None:
     headers = [("a", b"1"), ("a", None), ("a", b""), ("ü", b"\xff\x00")]
     records: list[Any] = [
         (b"k", b"\xff\n\x00", headers, 2, 1_700_000_000_123),
@@ -65,34 +65,34 @@ def test_a_copy_is_exact(run: Run, klamm_cluster: LocalCluster, klamm_topic: str
         (None, "a\r\n\u2028".encode(), [], 0, 1_600_000_000_000),
         (b"\xfe", b"null", [], 0, -1),
     ]
-    for topic in (klamm_topic, f"{klamm_topic}-copy"):
+    for topic in (fresh_topic, f"{fresh_topic}-copy"):
         run(f"topics create {topic} -p 3 --config retention.ms=-1")  # or retention may delete these old records
-    with Producer(bootstrap_servers=klamm_cluster.bootstrap_servers) as producer:
+    with Producer(bootstrap_servers=plain_cluster.bootstrap_servers) as producer:
         for key, value, *rest in records:
-            producer.send(klamm_topic, value, key, *rest)
-    run(f"produce {klamm_topic}-copy --json --keep-partitions", run(f"consume {klamm_topic} -o :end --json"))
-    servers = klamm_cluster.bootstrap_servers
+            producer.send(fresh_topic, value, key, *rest)
+    run(f"produce {fresh_topic}-copy --json --keep-partitions", run(f"consume {fresh_topic} -o :end --json"))
+    servers = plain_cluster.bootstrap_servers
     settings: dict[str, Any] = {"auto_offset_reset": "earliest", "consumer_timeout_ms": 60_000}
-    with Consumer(f"{klamm_topic}-copy", bootstrap_servers=servers, **settings) as consumer:
+    with Consumer(f"{fresh_topic}-copy", bootstrap_servers=servers, **settings) as consumer:
         copies = sorted((next(consumer) for _ in records), key=lambda each: -each.partition)
     assert [(each.key, each.value, each.headers, each.partition, each.timestamp) for each in copies] == records
     future = json.dumps({"value": "late", "timestamp": 2**50, "partition": 1})
-    refused = run(f"produce {klamm_topic} --json --keep-partitions", f'{{"value": "", "partition": 0}}\n{future}', 1)
+    refused = run(f"produce {fresh_topic} --json --keep-partitions", f'{{"value": "", "partition": 0}}\n{future}', 1)
     assert "Wrote 1 record" in refused and "1 record failed, the first in line 2" in refused
 
 
-def test_ranges_end_at_markers_and_in_empty_partitions(run: Run, klamm_cluster: LocalCluster, klamm_topic: str) -> None:
-    run(f"topics create {klamm_topic} -p 2")
-    with Producer(bootstrap_servers=klamm_cluster.bootstrap_servers, transactional_id=klamm_topic) as producer:
+def test_ranges_end_at_markers_and_in_empty_partitions(run: Run, plain_cluster: LocalCluster, fresh_topic: str) -> None:
+    run(f"topics create {fresh_topic} -p 2")
+    with Producer(bootstrap_servers=plain_cluster.bootstrap_servers, transactional_id=fresh_topic) as producer:
         producer.init_transactions()
         for value, end in ((b"a", "commit"), (b"b", "commit"), (b"x", "abort")):  # at the offsets 0, 2 and 4
             producer.begin_transaction()
-            producer.send(klamm_topic, value, partition=0).get()
+            producer.send(fresh_topic, value, partition=0).get()
             getattr(producer, f"{end}_transaction")()
-    wait_until(lambda: json.loads(run(f"topics offsets {klamm_topic} --json"))[0]["log_end_offset"] == 6)
+    wait_until(lambda: json.loads(run(f"topics offsets {fresh_topic} --json"))[0]["log_end_offset"] == 6)
     for wanted, values in {":end": "a b", "1:4": "b", "3:99": "", "-1:end": "b", "-9:-1": "a"}.items():
-        assert run(f"consume {klamm_topic} --isolation-level read_committed -o {wanted}").split() == values.split()
-    assert run(f"consume {klamm_topic} -o -1 -e") == "x\n"
+        assert run(f"consume {fresh_topic} --isolation-level read_committed -o {wanted}").split() == values.split()
+    assert run(f"consume {fresh_topic} -o -1 -e") == "x\n"
 
 
 def test_ranges_end_in_the_gaps_of_a_compacted_topic(klamm: Kit) -> None:
@@ -109,32 +109,32 @@ def test_ranges_end_in_the_gaps_of_a_compacted_topic(klamm: Kit) -> None:
     assert refused.returncode == 1 and "the topic is compacted" in refused.stderr
 
 
-def test_trim_by_time_and_to_the_end(run: Run, klamm_cluster: LocalCluster, klamm_topic: str) -> None:
-    run(f"topics create {klamm_topic} -p 3")
+def test_trim_by_time_and_to_the_end(run: Run, plain_cluster: LocalCluster, fresh_topic: str) -> None:
+    run(f"topics create {fresh_topic} -p 3")
     now_ms = int(time.time() * 1000)
     ages = [(0, 5), (0, 3), (0, 1), (1, 5)]
     lines = (json.dumps({"value": f"{h}h", "timestamp": now_ms - h * 3_600_000, "partition": p}) for p, h in ages)
-    run(f"produce {klamm_topic} --json --keep-partitions", "\n".join(lines))
-    assert run(f"consume {klamm_topic} -t -4h:-2h") == "3h\n"
-    assert "Would delete the records at 4 offsets" in run(f"topics trim {klamm_topic} -o end --dry-run")
-    done = json.loads(run(f"topics trim {klamm_topic} -t -2h --json"))
+    run(f"produce {fresh_topic} --json --keep-partitions", "\n".join(lines))
+    assert run(f"consume {fresh_topic} -t -4h:-2h") == "3h\n"
+    assert "Would delete the records at 4 offsets" in run(f"topics trim {fresh_topic} -o end --dry-run")
+    done = json.loads(run(f"topics trim {fresh_topic} -t -2h --json"))
     assert [each["new_start_offset"] for each in done["partitions"]] == [2, 1, 0]
-    assert run(f"consume {klamm_topic} -o 0 -n 1") == "1h\n", "an offset that is gone stands for the start"
-    with Admin(bootstrap_servers=klamm_cluster.bootstrap_servers) as admin:
+    assert run(f"consume {fresh_topic} -o 0 -n 1") == "1h\n", "an offset that is gone stands for the start"
+    with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         with pytest.raises(OffsetOutOfRangeError, match="after the end"):
-            admin.delete_records({(klamm_topic, 0): 4})
-        assert admin.delete_records({(klamm_topic, 0): -1}) == {(klamm_topic, 0): 3}
-    assert run(f"consume {klamm_topic} -o :end") == ""
+            admin.delete_records({(fresh_topic, 0): 4})
+        assert admin.delete_records({(fresh_topic, 0): -1}) == {(fresh_topic, 0): 3}
+    assert run(f"consume {fresh_topic} -o :end") == ""
 
 
-def test_a_regular_expression_finds_new_topics(run: Run, klamm_cluster: LocalCluster, klamm_topic: str) -> None:
-    run(f"produce {klamm_topic}-a -p 0", "old\nlast\n")
-    command = [str(KLAMM), "consume", "-r", f"{klamm_topic}-.", "-o", "-1", "-n", "2"]
-    command += ["--bootstrap-servers", klamm_cluster.bootstrap_servers]
+def test_a_regular_expression_finds_new_topics(run: Run, plain_cluster: LocalCluster, fresh_topic: str) -> None:
+    run(f"produce {fresh_topic}-a -p 0", "old\nlast\n")
+    command = [str(KLAMM), "consume", "-r", f"{fresh_topic}-.", "-o", "-1", "-n", "2"]
+    command += ["--bootstrap-servers", plain_cluster.bootstrap_servers]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as reader:
         try:
             assert reader.stdout is not None and reader.stdout.readline() == "last\n"
-            run(f"produce {klamm_topic}-b", "new\n")
+            run(f"produce {fresh_topic}-b", "new\n")
             assert (reader.stdout.read(), reader.wait()) == ("new\n", 0)
         finally:
             reader.kill()

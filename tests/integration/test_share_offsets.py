@@ -23,15 +23,15 @@ from klamm.proto.errors import InvalidRequestError
 pytestmark = pytest.mark.integration
 
 
-def test_snapshots_are_set_read_and_deleted_and_leaders_give_the_lag(klamm_cluster: LocalCluster) -> None:
+def test_snapshots_are_set_read_and_deleted_and_leaders_give_the_lag(plain_cluster: LocalCluster) -> None:
     name = f"shared-{uuid4().hex[:8]}"
     partitions = [TopicPartition(name, number) for number in range(3)]
     snapshot = ShareSnapshot(
         2, (ShareRange(2, 2, ShareRecordState.AVAILABLE, 3), ShareRange(3, 6, ShareRecordState.ACKNOWLEDGED, 1))
     )
-    with Admin(bootstrap_servers=klamm_cluster.bootstrap_servers) as admin:
+    with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic(name, 3)])
-        with Producer(bootstrap_servers=klamm_cluster.bootstrap_servers) as producer:
+        with Producer(bootstrap_servers=plain_cluster.bootstrap_servers) as producer:
             for number in range(30):
                 producer.send(name, b"job", partition=number % 3)
         with pytest.raises(GroupIdNotFoundError):

@@ -87,8 +87,9 @@ def test_a_new_cluster_has_the_same_address(klamm, brokers):
     assert "orders" in topics()
 
 
-def test_a_cluster_of_its_own(klamm_isolated, klamm, brokers):
-    assert klamm is klamm_isolated
+@pytest.mark.klamm(isolated=True)
+def test_a_cluster_of_its_own(klamm_cluster, klamm, klamm_session, brokers):
+    assert klamm_cluster is klamm.cluster
     assert os.environ["BROKERS"] == klamm.bootstrap_servers != brokers
     assert topics() == {"orders": 2}
 
@@ -120,6 +121,7 @@ def test_a_session_whose_program_connects_at_import(pytester: pytest.Pytester, m
             "klamm: the mark klamm takes brokers=*, but not broker=",
             'A fault has no action: klamm.on("Produce")',
             "*could not be healed, so the next test gets a new one*",
+            "*gives this test another cluster than*klamm_session",
             "FAILED *test_it_fails_with_a_dead_broker*",
         ]
     )
