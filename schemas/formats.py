@@ -25,6 +25,12 @@ class Codec(Protocol):
     def encode(self, value: Any) -> bytes:
         """:raises InvalidRecordError: the value does not fit"""
 
+    def decode_python(self, data: bytes) -> Any:
+        """Like `decode`, with Python's own types, such as datetime and bytes, where the format has them."""
+
+    def encode_python(self, value: Any) -> bytes:
+        """Like `encode`, for those types. A value that would lose a part, such as microseconds, is refused."""
+
 
 class Format(Protocol):
     """The functions of a format's package. Each raises `InvalidSchemaError` for a schema that cannot be used."""

@@ -8,6 +8,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, TypeAlias
 
+from ..schemas.wire_format import unframe
+from .python_values import is_message, is_model, plain
+
 Headers: TypeAlias = Mapping[str, Any] | Iterable[tuple[str, Any]]
 Timestamp: TypeAlias = int | datetime
 Encode: TypeAlias = Callable[[Any], bytes]
@@ -43,7 +46,7 @@ class Record:
         try:
             return self.value.decode()
         except UnicodeDecodeError:
-            raise ValueError(f"the value of {self!r} is not UTF-8") from None
+            raise ValueError(f"the value of {self!r} is not UTF-8{self._schema_hint()}") from None
 
     @property
     def json(self) -> Any:
@@ -51,11 +54,16 @@ class Record:
         try:
             return None if self.value is None else json.loads(self.value)
         except ValueError as error:
-            raise ValueError(f"the value of {self!r} is not JSON: {error}") from None
+            raise ValueError(f"the value of {self!r} is not JSON{self._schema_hint() or f': {error}'}") from None
+
+    def _schema_hint(self) -> str:
+        has_schema = unframe(self.value, self.header_list, "value") is not None
+        return "; it names a schema of a registry, so read it with `.decoded`" if has_schema else ""
 
     @property
     def decoded(self) -> Any:
-        """The value of a record that names its schema, in the types of JSON; None for a tombstone.
+        """The value of a record that names its schema, with datetime, Decimal, UUID and bytes where the schema has
+        them (docs/testing/schemas.md); None for a tombstone.
 
         :raises ValueError: it names no schema of the kit's registry, or does not fit it
         """
@@ -102,7 +110,7 @@ def seeds(
     encode_key: Encode | None = None,
 ) -> list[Seed]:
     """The arguments are those of `Topic.seed`. :raises TypeError: one of them cannot be used"""
-    if isinstance(values, str | bytes | bytearray | Mapping) or not isinstance(values, Iterable):
+    if isinstance(values, str | bytes | bytearray | Mapping) or is_model(values) or not isinstance(values, Iterable):
         raise TypeError(f"seed takes a list of values; for one record, write seed([{_short(values)}])")
     if isinstance(key, list | tuple | range):
         raise TypeError("key is one for all records, or a function that gets the value, such as `lambda v: v['id']`")
@@ -121,13 +129,18 @@ def seeds(
 
 
 def to_bytes(content: Any, encode: Encode | None = None) -> bytes | None:
-    """Bytes and None stay as they are. Without `encode`, text becomes UTF-8, and everything else JSON."""
+    """Bytes and None stay as they are. Without `encode`, a Protobuf message is serialized, text becomes UTF-8, and
+    everything else JSON. A single UUID, Decimal or time counts as text.
+    """
     if content is None:
         return None
     if isinstance(content, bytes | bytearray | memoryview):
         return bytes(content)
     if encode is not None:
         return encode(content)
+    if is_message(content):
+        return bytes(content.SerializeToString())
+    content = plain(content, as_json=True)
     if isinstance(content, str):
         return content.encode()
     try:

@@ -5,23 +5,26 @@ The schemas are the test's own, so the codecs run in its process and not in a sa
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
+from ..deploy.machine.registry_extra import check_registry_extra
 from ..schemas.formats import Codec, format_of
 from ..schemas.schema import InvalidRecordError, Schema, SchemaType
 from ..schemas.wire_format import Part, frame, subject_of, unframe
 from .kit_registry import KitRegistry
+from .python_values import is_message, plain
 from .record import Record
 
 if TYPE_CHECKING:
     from ..schemas.registry_client import RegistryClient
     from ..schemas.resolver import Resolver
 
-SchemaSource: TypeAlias = str | Mapping[str, Any] | os.PathLike[str]
+SchemaSource: TypeAlias = str | Mapping[str, Any] | os.PathLike[str] | type
 LATEST: Final = "latest"
 _OF_JSON_SCHEMA: Final = frozenset({"$schema", "$ref", "$defs", "properties", "oneOf", "anyOf", "allOf", "enum"})
 _TYPES_OF_JSON_SCHEMA: Final = ("object", "integer", "number")
@@ -39,10 +42,11 @@ class RecordSchemas:
         self, subject: str, source: SchemaSource, schema_type: str | None, message: str = ""
     ) -> Callable[[Any], bytes]:
         """Registers a schema, or for "latest" gets it. :raises ValueError: the registry refuses that"""
+        __tracebackhide__ = True
+        check_registry_extra()  # first, because these imports need it
         from ..schemas.registry_client import RegistryError, path_of
         from ..schemas.resolver import get_version
 
-        __tracebackhide__ = True
         try:
             client = self._client()
             if source == LATEST:
@@ -54,21 +58,30 @@ class RecordSchemas:
                 schema_id = client.request("POST", path_of("subjects", subject, "versions"), body)["id"]
         except RegistryError as error:
             raise ValueError(f"the schema of {subject} cannot be used: {error}") from None
-        codec = self._codec(schema, message)
-        return lambda value: frame(schema_id, codec.encode(value))
+        if isinstance(source, type):
+            message = message or cast(Any, source).DESCRIPTOR.full_name
+        self._codec(schema, message)  # a wrong `message` is an error even if there are no values
+
+        def encode(value: Any) -> bytes:
+            codec = self._codec(schema, value.DESCRIPTOR.full_name if is_message(value) else message)
+            return frame(schema_id, codec.encode_python(plain(value, as_json=schema.type == SchemaType.JSON)))
+
+        return encode
 
     def decode(self, record: Record, part: Part) -> Any:
         """See `Record.decoded`."""
+        __tracebackhide__ = True
+        check_registry_extra()
         from ..schemas.registry_client import RegistryError
         from ..schemas.resolver import Resolver
 
-        __tracebackhide__ = True
         framed = unframe(record.key if part == "key" else record.value, record.header_list, part)
         if framed is None:
             raise ValueError(f"the {part} of {record!r} names no schema; a registry's serializer did not write it")
         resolver = self._resolver = self._resolver or Resolver(self._client(), lookups_max=None)
         try:
-            return self._codec(resolver.schema(framed.schema_id, subject_of(record.topic, part))).decode(framed.data)
+            schema = resolver.schema(framed.schema_id, subject_of(record.topic, part))
+            return self._codec(schema).decode_python(framed.data)
         except RegistryError as error:
             self._resolver = None  # it would not ask again for some time
             raise ValueError(f"the {part} of {record!r} cannot be decoded: {error}") from None
@@ -95,10 +108,14 @@ class RecordSchemas:
 
 def schema_of(source: SchemaSource, schema_type: str | None = None) -> Schema:
     """Reads a schema as a test gives it. :raises ValueError, TypeError: it cannot be one, or there is no such type"""
+    if isinstance(source, type) and hasattr(source, "DESCRIPTOR"):
+        return Schema(SchemaType.PROTOBUF, base64.b64encode(source.DESCRIPTOR.file.serialized_pb).decode())
     if isinstance(source, os.PathLike):
         source = Path(source).read_text(encoding="utf-8")
     if not isinstance(source, str | Mapping):
-        raise TypeError(f'a schema is a dict, a text, the Path of a file, or "{LATEST}", not {source!r}')
+        raise TypeError(
+            f'a schema is a dict, a text, the Path of a file, a Protobuf class or "{LATEST}", not {source!r}'
+        )
     text = source if isinstance(source, str) else json.dumps(dict(source))
     if schema_type is not None and schema_type.upper() not in SchemaType.__members__:
         raise ValueError(f"schema_type must be one of {', '.join(SchemaType)}, not {schema_type!r}")

@@ -7,21 +7,25 @@ reads and writes the single values. Its functions for whole records tell neither
 from __future__ import annotations
 
 import contextlib
+import json
 import struct
 from collections.abc import Iterator
 from io import BytesIO
-from typing import Any, Final
+from typing import Any, Final, Literal
 
+import fastavro
 from fastavro.io.binary_decoder import BinaryDecoder
 from fastavro.io.binary_encoder import BinaryEncoder
 
 from ..schema import InvalidRecordError
 from .model import INTEGERS, NO_DEFAULT, Type, is_default_of
-from .scalars import expectation, notation, raw_of, shown
+from .printer import text_of
+from .scalars import expectation, json_of, notation, raw_of, shown
 
 EMPTY_ITEMS_MAX: Final = 100_000
 """Items such as null take no bytes, so a short record can claim billions of them."""
 
+_Form = Literal["json", "python", "default"]
 _CONTAINERS: Final = {"record": dict, "map": dict, "array": list}
 _LONG: Final = Type("long")
 _STRING: Final = Type("string")
@@ -32,6 +36,7 @@ class AvroCodec:
 
     def __init__(self, schema: Type) -> None:
         self._schema = schema
+        self._for_fastavro: Any = None
 
     def decode(self, data: bytes) -> Any:
         """:raises InvalidRecordError: the data does not fit, or there is more of it than the schema says"""
@@ -46,8 +51,24 @@ class AvroCodec:
 
     def encode(self, value: Any) -> bytes:
         """A missing field gets its default. :raises InvalidRecordError: the value does not fit"""
+        return self._encode(value, "json")
+
+    def decode_python(self, data: bytes) -> Any:
+        """Returns what a program gets from fastavro, or from confluent-kafka's deserializer."""
+        self.decode(data)  # its errors name the field
         try:
-            return _encoded(value, self._schema, self._schema.root_path)
+            self._for_fastavro = self._for_fastavro or fastavro.parse_schema(json.loads(text_of(self._schema)))
+            return fastavro.schemaless_reader(BytesIO(data), self._for_fastavro, None)
+        except (ValueError, ArithmeticError, fastavro.schema.SchemaParseException) as error:
+            raise InvalidRecordError(f"fastavro cannot read it: {error}") from None
+
+    def encode_python(self, value: Any) -> bytes:
+        """As in fastavro, `(name, value)` chooses the branch of a union."""
+        return self._encode(value, "python")
+
+    def _encode(self, value: Any, form: _Form) -> bytes:
+        try:
+            return _encoded(value, self._schema, self._schema.root_path, form=form)
         except RecursionError:
             raise InvalidRecordError("it is nested too deeply") from None
 
@@ -104,74 +125,88 @@ class _Reader:
         raise InvalidRecordError(f"{path} is cut off, or is not a valid {notation(schema) or schema.kind}")
 
 
-def _encoded(value: Any, schema: Type, path: str, *, is_default: bool = False) -> bytes:
+def _encoded(value: Any, schema: Type, path: str, *, form: _Form = "json") -> bytes:
     """A default is in Avro's own JSON: its bytes are Latin-1, and its logical types are not converted."""
     if schema.kind == "union":
-        if not is_default:
-            return _encoded_union(value, schema, path)
+        if form != "default":
+            return _encoded_union(value, schema, path, form)
         branch = next(each for each in schema.members if is_default_of(value, each))
-        return _long(schema.members.index(branch)) + _encoded(value, branch, path, is_default=True)
+        return _long(schema.members.index(branch)) + _encoded(value, branch, path, form="default")
     if schema.kind not in _CONTAINERS:
-        return _encoded_scalar(value, schema, path, is_default)
-    if not isinstance(value, _CONTAINERS[schema.kind]):
+        return _encoded_scalar(value, schema, path, form)
+    if _shape(value) is not _CONTAINERS[schema.kind]:
         raise InvalidRecordError(f"{path} must be {'a list' if schema.kind == 'array' else 'an object'}")
     content: Any = value
     if schema.kind == "record":
-        return b"".join(_encoded_fields(content, schema, path, is_default))
+        return b"".join(_encoded_fields(content, schema, path, form))
     if schema.kind == "array":
-        items = [_encoded(item, schema.members[0], f"{path}[]", is_default=is_default) for item in content]
+        items = [_encoded(item, schema.members[0], f"{path}[]", form=form) for item in content]
     else:
         inner = path + "{}"
         items = [
-            _encoded(key, _STRING, inner) + _encoded(item, schema.members[0], inner, is_default=is_default)
+            _encoded(key, _STRING, inner) + _encoded(item, schema.members[0], inner, form=form)
             for key, item in content.items()
         ]
     return (_long(len(items)) if items else b"") + b"".join(items) + b"\0"
 
 
-def _encoded_fields(value: dict[str, Any], record: Type, path: str, is_default: bool) -> Iterator[bytes]:
-    if not is_default and (unknown := value.keys() - record.fields.keys()):
+def _encoded_fields(value: dict[str, Any], record: Type, path: str, form: _Form) -> Iterator[bytes]:
+    if form != "default" and (unknown := value.keys() - record.fields.keys()):
         raise InvalidRecordError(f"{path} has no field {min(unknown)[:100]!r}")
     for name, field in record.fields.items():
         if name in value:
-            yield _encoded(value[name], field.type, f"{path}.{name}", is_default=is_default)
+            yield _encoded(value[name], field.type, f"{path}.{name}", form=form)
         elif field.default is NO_DEFAULT:
             raise InvalidRecordError(f"{path}.{name} is missing, and has no default")
         elif is_default_of(field.default, field.type):
-            yield _encoded(field.default, field.type, f"{path}.{name}", is_default=True)
+            yield _encoded(field.default, field.type, f"{path}.{name}", form="default")
         else:
             raise InvalidRecordError(f"{path}.{name} is missing, and its default is not a value of {field.type}")
 
 
-def _encoded_scalar(value: Any, schema: Type, path: str, is_default: bool) -> bytes:
+def _encoded_scalar(value: Any, schema: Type, path: str, form: _Form) -> bytes:
     stream = BytesIO()
     try:
-        raw = value.encode("latin-1") if is_default and schema.kind in ("bytes", "fixed") else raw_of(value, schema)
+        value = json_of(value, schema) if form == "python" else value
+        raw = (
+            value.encode("latin-1")
+            if form == "default" and schema.kind in ("bytes", "fixed")
+            else raw_of(value, schema)
+        )
         encoder = BinaryEncoder(stream)  # type: ignore[no-untyped-call]
         getattr(encoder, f"write_{_method(schema)}")(*([] if schema.kind == "null" else [raw]))
     except (ValueError, ArithmeticError):
-        raise InvalidRecordError(f"{path} must be {expectation(schema)}") from None
+        raise InvalidRecordError(f"{path} must be {expectation(schema, is_python=form == 'python')}") from None
     return stream.getvalue()
 
 
-def _encoded_union(value: Any, union: Type, path: str) -> bytes:
+def _encoded_union(value: Any, union: Type, path: str, form: _Form) -> bytes:
     errors = []
-    for branch, content in _readings(value, union):
+    for branch, content in _readings(value, union, form):
         try:
-            return _long(union.members.index(branch)) + _encoded(content, branch, path)
+            return _long(union.members.index(branch)) + _encoded(content, branch, path, form=form)
         except InvalidRecordError as error:
             errors.append(str(error))
     raise InvalidRecordError(", or ".join(dict.fromkeys(errors))[:1000] or f"{path} must be {union}")
 
 
-def _readings(value: Any, union: Type) -> list[tuple[Type, Any]]:
+def _readings(value: Any, union: Type, form: _Form = "json") -> list[tuple[Type, Any]]:
     """The branches that a value may be meant for, each with its content, in the order in which they are tried."""
     named = []
     if isinstance(value, dict) and len(value) == 1:
         named = [(branch, value[branch.branch_name]) for branch in union.members if branch.branch_name in value]
-    shape = type(value) if isinstance(value, dict | list) else None
-    alike = [each for each in union.members if _CONTAINERS.get(each.kind) is shape]
-    return named + [(each, value) for each in sorted(alike, key=_rank) if (each.kind == "null") == (value is None)]
+    if isinstance(value, tuple) and len(value) == 2 and any(each.branch_name == value[0] for each in union.members):
+        return [(each, value[1]) for each in union.members if each.branch_name == value[0]]
+    alike = [each for each in union.members if _CONTAINERS.get(each.kind) is _shape(value)]
+    plain = [(each, value) for each in sorted(alike, key=_rank) if (each.kind == "null") == (value is None)]
+    if form != "python":
+        return named + plain
+    # A dict or a text is what it seems to be, if any branch takes it that way.
+    return sorted(plain, key=lambda each: isinstance(value, str) and bool(notation(each[0]))) + named
+
+
+def _shape(value: Any) -> type | None:
+    return dict if isinstance(value, dict) else list if isinstance(value, list | tuple) else None
 
 
 def _rank(branch: Type) -> int:
@@ -191,7 +226,7 @@ def _stands_alone(value: Any, branch: Type, union: Type) -> bool:
 
 
 def _long(number: int) -> bytes:
-    return _encoded_scalar(number, _LONG, "", is_default=False)
+    return _encoded_scalar(number, _LONG, "", form="json")
 
 
 def _method(schema: Type) -> str:

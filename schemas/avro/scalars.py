@@ -43,9 +43,15 @@ def notation(schema: Type) -> str:
     return name if name in _TIMES.get(schema.kind, ()) or (name == "uuid" and schema.size == 16) else ""
 
 
-def expectation(schema: Type) -> str:
+def expectation(schema: Type, *, is_python: bool = False) -> str:
     """What a value must be, for an error."""
     name = notation(schema)
+    if is_python and name.startswith(("time", "local")):
+        kind, _, unit = name.rpartition("-")
+        zone = "with" if kind == "timestamp" else "without"
+        return f"a {'time' if kind == 'time' else 'datetime'} {zone} a time zone, in whole {unit}econds"
+    if is_python and not name and schema.kind in ("bytes", "fixed"):
+        return "bytes" if schema.kind == "bytes" else f"{schema.size} bytes"
     if name == "decimal":
         precision, scale = schema.properties["precision"], schema.properties.get("scale", 0)
         return f"a decimal with at most {precision} digits, {scale} of them after the point"
@@ -98,6 +104,33 @@ def raw_of(value: Any, schema: Type) -> Any:
             if schema.kind == "bytes" or len(raw) == schema.size:
                 return raw
     raise ValueError
+
+
+def json_of(value: Any, schema: Type) -> Any:
+    """The JSON for one of Python's values. :raises ValueError: it would be read as another value"""
+    name = notation(schema)
+    is_binary = schema.kind in ("bytes", "fixed")
+    match value:
+        case datetime():
+            if name in _TIMESTAMPS:
+                return value.isoformat()
+        case date() if name == "date":
+            return value.isoformat()
+        case time() if name.startswith("time-"):
+            return value.isoformat()
+        case Decimal() if name == "decimal":
+            return str(value)
+        case UUID() if schema.logical_type == "uuid":
+            return str(value)
+        case bytes() | bytearray() if is_binary and name != "decimal":
+            return str(UUID(bytes=bytes(value))) if name else base64.b64encode(value).decode()
+        case str() if (is_binary and not name) or schema.kind in ("float", "double"):
+            raise ValueError
+        case int() if schema.kind in ("float", "double"):
+            code = schema.kind[0]
+            if struct.unpack(f"<{code}", struct.pack(f"<{code}", float(value)))[0] != value:
+                raise ValueError
+    return value
 
 
 def _shown_float(number: float, kind: str) -> float | str:

@@ -62,6 +62,9 @@ class JsonCodec:
         self.decode(data)
         return data
 
+    decode_python = decode
+    encode_python = encode
+
 
 def _describe(error: Any) -> str:
     # An optional field is a union with null. Its real mistake is in the only alternative that has the right type.

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from ..schema import InvalidRecordError, InvalidSchemaError
 from . import record_errors
 from .descriptors import Indexes, messages_of, qualified
 from .files import LoadedFile
+from .python_values import converted, from_python, to_python
 from .record_errors import JSON_ERRORS
 from .wire import NO_INDEXES_HINT, read_indexes, write_indexes
 
@@ -46,6 +47,17 @@ class _MessageCodec:
             raise InvalidRecordError(next(errors, f"{self._name} does not fit the schema")) from None
         record_errors.check_message(message, self._name)
         return bytes(message.SerializeToString(deterministic=True))
+
+    def decode_python(self, data: bytes) -> Any:
+        return converted(self._descriptor, self.decode(data), self._name, to_python)
+
+    def encode_python(self, value: Any) -> bytes:
+        if not isinstance(value, Message):
+            return self.encode(converted(self._descriptor, value, self._name, from_python))
+        data = value.SerializePartialToString()
+        if self.decode(data) != record_errors.to_json(value):
+            raise InvalidRecordError(f"the class of {self._name} has other fields than the schema")
+        return data
 
 
 def _fits(descriptor: Any, value: Any) -> bool:
@@ -86,13 +98,25 @@ class IndexedCodec:
         self._names = _counted_without_maps(self._names) | self._names
 
     def decode(self, data: bytes) -> Any:
-        indexes, start = read_indexes(data)
-        if indexes not in self._names:
-            raise InvalidRecordError(f"the record's indexes name no message of the schema {NO_INDEXES_HINT}")
-        return self._codec(indexes).decode(data[start:])
+        codec, rest = self._split(data)
+        return codec.decode(rest)
+
+    def decode_python(self, data: bytes) -> Any:
+        codec, rest = self._split(data)
+        return codec.decode_python(rest)
+
+    def encode_python(self, value: Any) -> bytes:
+        """It also takes an instance of the message's class."""
+        return write_indexes(self._encoded) + self._codec(self._encoded).encode_python(value)
 
     def encode(self, value: Any) -> bytes:
         return write_indexes(self._encoded) + self._codec(self._encoded).encode(value)
+
+    def _split(self, data: bytes) -> tuple[_MessageCodec, bytes]:
+        indexes, start = read_indexes(data)
+        if indexes not in self._names:
+            raise InvalidRecordError(f"the record's indexes name no message of the schema {NO_INDEXES_HINT}")
+        return self._codec(indexes), data[start:]
 
     def _codec(self, indexes: Indexes) -> _MessageCodec:
         if indexes not in self._codecs:

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
+from google.rpc.error_details_pb2 import ErrorInfo, RequestInfo
 from harness.samples import sample
 from klamm.schemas.registry_client import (
     RegistryClient,
@@ -112,6 +113,14 @@ def test_records_are_seeded_and_decoded_in_all_formats(klamm: Kit) -> None:
         _ = klamm.topic("avro").seed([b"raw"], schema=ORDER)[0].decoded
     assert klamm.requests() == [] and klamm.warnings() == []  # neither the kit's nor the registry's
     assert os.environ["SCHEMA_REGISTRY_URL"] == klamm.registry_url
+
+
+@pytest.mark.full
+def test_a_protobuf_class_is_a_schema(klamm: Kit) -> None:
+    topic = klamm.topic("details")
+    topic.seed([ErrorInfo(reason="late"), {"reason": "lost"}], schema=ErrorInfo)
+    topic.seed([RequestInfo(request_id="7")], schema="latest")
+    assert [each.decoded for each in topic.records()] == [{"reason": "late"}, {"reason": "lost"}, {"request_id": "7"}]
 
 
 @pytest.mark.full
