@@ -15,10 +15,11 @@ if TYPE_CHECKING:
     from ..deploy.control.fault import Fault
     from ..deploy.local import LocalCluster
     from ..deploy.machine.errors import WaitTimeoutError
-    from ..deploy.machine.waiting import async_eventually, async_wait_until, eventually, wait_until
+    from ..deploy.machine.waiting import eventually, wait_until
     from ..faults.fault_rule import Action, FaultRule, Selector
     from ..faults.seen_request import SeenPartition, SeenRequest
     from ..proto.client_warnings.catalog import ClientWarning, WarningKind
+    from .async_waits import async_eventually, async_wait_until
     from .delivery_checks import DeliveryError
     from .faults import AsyncFault
     from .group import AsyncGroup, Group
@@ -34,10 +35,11 @@ _LAZY = {
     "..deploy.control.fault": "Fault",
     "..deploy.local": "LocalCluster",
     "..deploy.machine.errors": "WaitTimeoutError",
-    "..deploy.machine.waiting": "async_eventually async_wait_until eventually wait_until",
+    "..deploy.machine.waiting": "eventually wait_until",
     "..faults.fault_rule": "Action FaultRule Selector",
     "..faults.seen_request": "SeenPartition SeenRequest",
     "..proto.client_warnings.catalog": "ClientWarning WarningKind",
+    ".async_waits": "async_eventually async_wait_until",
     ".delivery_checks": "DeliveryError",
     ".faults": "AsyncFault",
     ".group": "AsyncGroup Group",

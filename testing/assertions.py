@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, TypeAlias, TypedDict, Unpack
 
 from ..client.operations.wording import did_you_mean
+from ..proto.identifiers import TopicPartition
 from .delivery_checks import DeliveryError, Item, Side, check_counts, check_order
 from .kit_client import KitClient
 from .record import Record
@@ -61,7 +63,8 @@ class Assertions:
         """Asserts that the results are in the order of their sources. With one side only, its identities must rise.
 
         `by` maps a result to a group, such as its key, and the order is checked within each group. Records of different
-        partitions are never compared, and a repeated result is compared only the first time.
+        partitions are never compared, and a repeated result is compared only the first time. A missing result is
+        not out of order, so also call `assert_at_least_once`.
 
         :raises AssertionError: such as "invoice 3 came after invoice 5"
         """
@@ -76,7 +79,7 @@ class Assertions:
         __tracebackhide__ = True
         source_name, result_name = _names(given)
         return (
-            _side(self._client, sources, given.get("source"), source_name, "sources"),
+            _side(self._client, sources, given.get("source"), source_name, "sources", is_complete=True),
             _side(self._client, results, given.get("result"), result_name, "results", by),
         )
 
@@ -89,14 +92,28 @@ def _names(given: Identities) -> tuple[str | None, str | None]:
 
 
 def _side(
-    client: KitClient, items: Items, identity: Reader | None, name: str | None, default: str, by: Reader | None = None
+    client: KitClient,
+    items: Items,
+    identity: Reader | None,
+    name: str | None,
+    default: str,
+    by: Reader | None = None,
+    *,
+    is_complete: bool = False,
 ) -> Side:
+    """With `is_complete`, a topic must still have its first records."""
     __tracebackhide__ = True
     if isinstance(items, str | Topic | AsyncTopic):
         topic = default = items if isinstance(items, str) else items.name
-        if wait_for(lambda: described(client, topic), "a broker") is None:
+        if (found := wait_for(lambda: described(client, topic), "a broker")) is None:
             raise DeliveryError(f"there is no topic {topic!r}", only_lost=True)
         items = Topic(client, topic).records()
+        for partition in (TopicPartition(topic, each.partition) for each in found.partitions if is_complete):
+            if wait_for(partial(client.bounds, partition), f"the leader of {partition}").log_start_offset:
+                raise DeliveryError(
+                    f"records of {partition} were deleted, so their loss would not show; "
+                    "pass the list that `seed` returned instead of the topic"
+                )
     elif isinstance(items, bytes | Mapping) or not isinstance(items, Iterable):
         raise TypeError(f"the {default} must be a topic, its name or a list, not {type(items).__name__}")
     return Side(name or default, [_item(each, identity or _content, by) for each in items])

@@ -106,7 +106,7 @@ class _Interruptions:
         with self._lock:
             kit, added, self._kit, self._added = self._kit, self._added, None, {}
         if kit is not None:
-            kit.close()
+            kit._close()
         return [fault.problem for fault in added.values() if fault.problem]
 
 

@@ -72,6 +72,8 @@ def check_counts(sources: Side, results: Side, *, may_repeat: bool) -> None:
     __tracebackhide__ = True
     _require_items(sources)
     wanted, found = sources.by_identity(), results.by_identity()
+    if (count := len(wanted.get(None, ()))) > 1:
+        raise DeliveryError(f"{count} {sources.plural} have the identity None and would count as one; check `source`")
     lost = [f"{_named(sources, same[0])} has no {results.singular}" for key, same in wanted.items() if key not in found]
     doubled = [
         f"{_named(sources, same[0])} has {len(found[key])} {results.plural}{_places(found[key])}"

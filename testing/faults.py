@@ -65,6 +65,10 @@ class Faults:
             for each in self._targets
             if not each.is_used
         ]
+        unfired += [
+            f"A bad record was never written: {each.as_code()}\n  call it before that topic is seeded"
+            for each in self._client.bad_records.waiting
+        ]
         return unfired + [each.problem for each in self._interruptions() if each.problem and not each.is_optional]
 
     def end(self) -> None:

@@ -65,14 +65,18 @@ class Group:
             # The offsets are read before the logs: a program that writes to a topic it reads does so before it commits.
             group, committed = self._described(), self._committed()
             names = set(topics) or self._topics_read(group, committed)
+            chosen = [each for each in self._partitions_of(names) if partitions is None or each.partition in partitions]
             behind = [
                 f"{partition}: {reason}{_unassigned(group, partition)}"
-                for partition in self._partitions_of(names)
-                if partitions is None or partition.partition in partitions
+                for partition in chosen
                 if (reason := self._behind(partition, committed.get(partition))) is not None
             ]
-            behind += [f"there is no topic {name!r}" for name in topics if described(self._client, name) is None]
-            if names and not behind:
+            required = topics if chosen else sorted(names)
+            behind += [f"there is no topic {name!r}" for name in required if described(self._client, name) is None]
+            missing = set(partitions or ()) - {each.partition for each in chosen} if names else ()
+            behind += [f"there is no partition {number!r}" for number in missing]
+            # Any group is caught up with an empty topic, so that alone must not hide a mistyped name.
+            if chosen and not behind and (group or committed or self._client.requests(group=self.name)):
                 return None
             if len(behind) > _PARTITIONS_SHOWN_MAX:
                 behind[_PARTITIONS_SHOWN_MAX:] = [f"{len(behind) - _PARTITIONS_SHOWN_MAX} more partitions"]

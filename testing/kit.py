@@ -39,6 +39,7 @@ from .moved_time import AsyncMovedTime, MovedTime
 from .program import AsyncProgram, Command, Program
 from .programs import Programs
 from .topic import AsyncTopic, Topic, ensure_topic
+from .unnoticed import Watch, expect_await, must_await
 from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, in_thread, wait_for
 from .warning_finder import WarningFinder
 
@@ -90,6 +91,7 @@ class Kit(Assertions):
         self._client = KitClient(self.cluster)
         self._programs = Programs(self._client, self.time, self.environment)
         self._faults = Faults(self._client, self._programs)
+        self._watch = Watch()
         self._warnings = WarningFinder(self.cluster)
         self._baseline = Baseline([Kept(rules=first_rules(self.cluster))])
         self._schema_cleaner: SchemaCleaner | None = None
@@ -109,6 +111,7 @@ class Kit(Assertions):
 
         kit = cls(AttachedCluster(folder))
         kit._is_attached = True
+        kit._watch.start()
         return kit
 
     def __repr__(self) -> str:
@@ -120,13 +123,26 @@ class Kit(Assertions):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """:raises AssertionError: a fault never fired, or a program has crashed for good"""
+        """Like `close`. If the block has raised an error, that one is reported."""
+        __tracebackhide__ = True
+        if error is None:
+            self.close()
+        else:
+            self._close()
+
+    def _take_problems(self) -> list[str]:
+        """Returns why the test must fail although its own assertions hold."""
+        # The explorer judges a crash under its faults itself.
+        unnoticed = self._watch.take_problems(with_crashes=not self._faults.are_all_optional)
+        return [*unnoticed, *self._programs.problems(), *self._faults.problems()]
+
+    def _fail_after(self, clean_up: Callable[[], None]) -> None:
         __tracebackhide__ = True
         try:
-            if error is None and (problems := [*self._programs.problems(), *self._faults.problems()]):
+            if problems := self._take_problems():
                 raise AssertionError("\n".join(problems))
         finally:
-            self.close()
+            clean_up()
 
     # --- the cluster ---------------------------------------------------------------------------------------------
 
@@ -134,10 +150,19 @@ class Kit(Assertions):
         """Starts the kit's own cluster, and waits until it is ready."""
         if self._owns_cluster:
             self.cluster.start()
+        self._watch.start()
         return self
 
     def close(self) -> None:
-        """Closes the kit's connections, and removes the cluster if it is the kit's own."""
+        """Closes the kit's connections, and removes the cluster if it is the kit's own.
+
+        :raises AssertionError: a fault never fired, a call was never awaited, or a program or thread has crashed
+        """
+        __tracebackhide__ = True
+        self._fail_after(self._close)
+
+    def _close(self) -> None:
+        self._watch.stop()
         try:
             self._faults.end_interruptions()
             self._programs.end(also_kept=True)
@@ -203,8 +228,13 @@ class Kit(Assertions):
         The topics of `klamm_topics` are there again, and empty. Quotas and added users go, too. Transactional ids stay
         known.
 
+        :raises AssertionError: the test before it has a problem, as in `close`; the cluster is reset all the same
         :raises DeployError: the cluster does not get healthy
         """
+        __tracebackhide__ = True
+        self._fail_after(self._reset)
+
+    def _reset(self) -> None:
         __tracebackhide__ = True
         self._end_faults()
         if self.cluster.layout.is_testing:
@@ -347,7 +377,7 @@ class Kit(Assertions):
         """Puts a bad record ahead of those that are next seeded into the topic (None: into any).
 
         "malformed", "null", "empty" and "no_fields" (`{}`) are hidden from `records`. "duplicate" and "aborted" are
-        copies of the first record.
+        copies of the first record. The test fails if nothing is seeded there afterwards.
         """
         __tracebackhide__ = True
         self._client.bad_records.waiting.append(BadRecord(topic, kind))
@@ -440,11 +470,13 @@ class AsyncKit(Twin[Kit]):
     assert_at_least_once = awaitable(Kit.assert_at_least_once)
     assert_in_order = awaitable(Kit.assert_in_order)
 
+    @must_await
     async def registry_url(self) -> str:
         """Like `Kit.registry_url`, which waits while the registry starts."""
         __tracebackhide__ = True
         return await in_thread(lambda: self._kit.registry_url)
 
+    @must_await
     async def run(
         self,
         command: Command,
@@ -492,13 +524,21 @@ class AsyncKit(Twin[Kit]):
         settings: Mapping[str, object] | None = None,
     ) -> AsyncTopic:
         """Like `Kit.topic`. Await the result, or one of its methods."""
-        return AsyncTopic(name, lambda: self._kit.topic(name, partitions, replicas=replicas, settings=settings))
+        is_change = partitions is not None or replicas is not None or settings is not None
+        note_use = expect_await("topic") if is_change else lambda: None
+
+        def create() -> Topic:
+            note_use()
+            return self._kit.topic(name, partitions, replicas=replicas, settings=settings)
+
+        return AsyncTopic(name, create)
 
     def group(self, name: str) -> AsyncGroup:
         """Like `Kit.group`."""
         group = self._kit.group(name)
         return AsyncGroup(lambda: group)
 
+    @must_await
     async def queue(
         self,
         name: str,
@@ -514,11 +554,13 @@ class AsyncKit(Twin[Kit]):
         queue = await in_thread(lambda: self._kit.queue(name, *topics, **options))
         return AsyncQueue(lambda: queue)
 
+    @must_await
     async def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Like `Kit.wait_until`. The condition runs in the calling task."""
         __tracebackhide__ = True
         return await self._kit._client.waits.async_wait_until(condition, timeout_s, what)
 
+    @must_await
     async def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Like `Kit.eventually`. The check runs in the calling task."""
         __tracebackhide__ = True

@@ -87,8 +87,11 @@ class KitPool:
     def acquire(self, options: ClusterOptions) -> Iterator[Kit]:
         """Returns a clean kit for one test."""
         if options.isolated:
-            with contextlib.closing(self._start(options)) as kit:
+            kit = self._start(options)
+            try:
                 yield kit
+            finally:
+                kit._close()
             return
         kit = self._clean(options)
         try:
@@ -157,7 +160,8 @@ class KitPool:
         kit._variables = self.variables
         kit._addresses = self._addresses if options == self.options else None
         with contextlib.ExitStack() as on_error:
-            on_error.enter_context(kit)
+            on_error.callback(kit._close)
+            kit.cluster.start()
             for topic in self._topics:
                 replicas = topic.replicas and min(topic.replicas, options.brokers)
                 kit.topic(topic.name, topic.partitions, replicas=replicas, settings=topic.settings)
@@ -171,7 +175,7 @@ class KitPool:
         from ..proto.errors import KafkaError
 
         try:
-            kit.reset()
+            kit._reset()
         except (DeployError, KafkaError, OSError) as error:
             self._remove(kit)
             warnings.warn(f"the cluster could not be healed, so the next test gets a new one: {error}", stacklevel=1)
@@ -179,7 +183,7 @@ class KitPool:
     def _remove(self, kit: Kit) -> None:
         with self._lock:
             self._kits = [each for each in self._kits if each[1] is not kit]
-        kit.close()
+        kit._close()
 
     def _for_relay(self) -> Kit | None:
         """The kit of the default cluster, unless it cannot be started."""

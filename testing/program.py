@@ -59,6 +59,7 @@ class Program:
         self._while_down: Callable[[], None] | None = None  # set while a fault is killing it
         self._crashes_in_a_row = 0
         self._problem: str | None = None
+        self._is_reported = False  # True once `check` has raised the problem
         self.name = " ".join(Path(each).name if os.path.isabs(each) else each.split("\n")[0] for each in self._command)
         """The name for messages: the command without its folders."""
         self.restarts_after_crash: Final = restart
@@ -101,7 +102,7 @@ class Program:
             if self._is_closed:
                 raise ProgramError(f"`{self.name}` has ended with its test; call klamm.run again")
             if self._tree is None:
-                self._crashes_in_a_row, self._problem = 0, None
+                self._crashes_in_a_row, self._problem, self._is_reported = 0, None, False
                 self._spawn()
 
     def kill(self) -> None:
@@ -169,6 +170,7 @@ class Program:
         """:raises ProgramError: it has crashed, and is not started again"""
         __tracebackhide__ = True
         if (problem := self._problem) and (self.restarts_after_crash or not self._is_awaited):
+            self._is_reported = True
             raise ProgramError(self.with_output(problem))
 
     def with_output(self, message: str) -> str:
@@ -199,7 +201,9 @@ class Program:
 
     def _end(self, number: int, timeout_s: float) -> bool:
         with self._changed:
-            self._is_wanted, self._problem = False, None
+            self._is_wanted = False
+            if self._is_reported:  # otherwise a `stop` at the end of a test would hide the crash
+                self._problem = None
             if (tree := self._tree) is None:
                 return True
             tree.send_signal(number)

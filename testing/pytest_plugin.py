@@ -183,7 +183,12 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
             message = "the mark klamm gives this test another cluster than the one that its fixtures get from"
             request.node.warn(pytest.PytestWarning(f"{message} klamm_session"))
         stack.enter_context(_environment(kit.environment()))
+        kit._watch.start()
+        stack.callback(kit._watch.stop)
         yield kit
+        # Fixtures may check something when they end. A thread may also crash then, because its client is closed.
+        if problems := kit._watch.take_problems(with_crashes=False):
+            raise pytest.fail.Exception("\n".join(problems), pytrace=False)
 
 
 @contextlib.contextmanager
@@ -249,9 +254,11 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if report.when == "call":
         warned = warning_report.check(item, kit, report)
         if not report.passed:
+            kit._watch.take_problems(with_crashes=False)  # they may only follow from the failure
             report.sections += [("Warnings about clients", text) for text in [warning_report.text_of(report)] if text]
-        elif reasons := [*_reasons_to_fail(item, kit), *warned]:
+        elif reasons := [*kit._take_problems(), *warned]:
             report.outcome, report.longrepr = "failed", "\n".join(reasons)
+            vars(report).pop("wasxfail", None)  # with it, pytest would show a failure and exit with 0
     if report.failed and report.when != "teardown":
         # The error about a crashed program already ends with its output.
         shown = call.excinfo.exconly() if call.excinfo else report.longreprtext
@@ -265,14 +272,6 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
         terminalreporter.section("Klamm's warnings about clients", yellow=True)
         for line in lines:
             terminalreporter.line(line)
-
-
-def _reasons_to_fail(item: pytest.Item, kit: Kit) -> list[str]:
-    """Why a test fails although its own assertions hold."""
-    reasons: list[str] = []
-    reasons += kit._programs.problems()
-    reasons += kit._faults.problems()
-    return reasons
 
 
 def _sections(item: pytest.Item, kit: Kit) -> Iterator[tuple[str, str]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Generator, Iterable, Mapping
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Literal, Self
@@ -51,15 +52,18 @@ class Topic:
     ) -> list[Record]:
         """Writes a record for each value, and returns them in that order once consumers can read them.
 
-        Bytes are written as they are, text as UTF-8, None as a tombstone, and everything else as JSON. So are keys and
-        the values of headers. `key`, `headers`, `timestamp` (a datetime, or ms since 1970) and `partition` hold for all
-        records, or are functions that get the value. A key goes to the partition that Java's client would choose.
-        Records without one go to the partitions in turn. With `aborted`, they are written in an aborted transaction.
+        Bytes are written as they are, text as UTF-8, None as a tombstone, a Protobuf message in its binary form, and
+        everything else as JSON, also dataclasses and pydantic models. So are keys and the values of headers.
 
-        With `schema`, values are encoded as a serializer would, except bytes and None. It is a dict, a text or the Path
-        of a file, and is registered as TOPIC-value; "latest" takes the one that is registered. `key_schema` does the
-        same for keys. `schema_type` is "AVRO", "PROTOBUF" or "JSON"; by default, the schema shows it. `message` names
-        the Protobuf message of the values, if it is not the first.
+        `key`, `headers`, `timestamp` (a datetime, or ms since 1970) and `partition` hold for all records, or are
+        functions that get the value. A key goes to the partition that Java's client would choose. Records without one
+        go to the partitions in turn. With `aborted`, they are written in an aborted transaction.
+
+        With `schema`, values are encoded as a serializer would, except bytes and None. It is a dict, a text, the Path
+        of a file or a Protobuf class, and is registered as TOPIC-value; "latest" takes the one that is registered.
+        `key_schema` does the same for keys. `schema_type` is "AVRO", "PROTOBUF" or "JSON"; by default, the schema shows
+        it. `message` names the Protobuf message of dicts, if it is not the first. docs/testing/schemas.md lists the
+        Python types of each format.
 
         :raises KafkaError: the cluster has refused a record
         :raises ValueError: the registry has refused a schema, or a record does not fit it
@@ -123,6 +127,10 @@ class Topic:
         :raises WaitTimeoutError: says how many there were, and shows the last ones
         """
         __tracebackhide__ = True
+        if count < 1:
+            raise ValueError(f"a wait for {count} records would end at once; use records() to see what is there")
+        if inspect.iscoroutinefunction(where):
+            raise TypeError("`where` must be an ordinary function: the result of an async one is always true")
         reader = TopicReader(self._client, self.name, isolation_level)
 
         def look() -> list[Record] | NotYet:

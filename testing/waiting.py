@@ -26,6 +26,7 @@ from ..deploy.machine.waiting import (
     timed_out,
 )
 from ..proto.errors import KafkaError, KafkaTimeoutError
+from .unnoticed import must_await
 
 __all__ = ["WAIT_SECONDS_MAX", "NotYet", "Twin", "Waits", "awaitable", "in_thread", "monotonic", "wait_for"]
 
@@ -158,4 +159,4 @@ def awaitable(
         __tracebackhide__ = True
         return await in_thread(lambda: method(twin._blocking(), *args, **kwargs))
 
-    return call
+    return must_await(call)

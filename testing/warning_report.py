@@ -62,8 +62,8 @@ def check(item: pytest.Item, kit: Kit, report: pytest.TestReport) -> list[str]:
         return []
     try:
         warnings = [each for each in kit.warnings() if each.kind not in allowed]
-    except DeployError:
-        return []  # the test has left a cluster that cannot be asked
+    except DeployError as error:  # the test has left a cluster that cannot be asked
+        return [f"klamm: the clients cannot be checked: {error}"] if _mode(item.config) == "error" else []
     setattr(report, _ATTRIBUTE, [[each.kind, each.client, each.message, each.remedy] for each in warnings])
     if not warnings or _mode(item.config) != "error":
         return []

@@ -1,6 +1,6 @@
 """Repeats a function that a user has written until it succeeds. A timeout says what the function did last.
 
-`wait_until` waits for a true result, and `eventually` waits until no assertion fails. Both have an async form.
+`wait_until` waits for a true result, and `eventually` waits until no assertion fails. Each can also run async.
 """
 
 from __future__ import annotations
@@ -58,18 +58,6 @@ def eventually(check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: st
     return AssertionWait[T](check, timeout_s, what).run()
 
 
-async def async_wait_until(condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-    """Like `wait_until`. The condition runs in the calling task, and other tasks run between its calls."""
-    __tracebackhide__ = True
-    return await ConditionWait[T](condition, timeout_s, what).run_async()
-
-
-async def async_eventually(check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-    """Like `eventually`. The check runs in the calling task, and other tasks run between its calls."""
-    __tracebackhide__ = True
-    return await AssertionWait[T](check, timeout_s, what).run_async()
-
-
 def timed_out(timeout_s: float, what: str, last_seen: str) -> WaitTimeoutError:
     """Returns the error that every kind of wait raises when it times out."""
     return WaitTimeoutError(f"timed out after {timeout_s:g} s while waiting for: {what}\nLast seen: {last_seen}")
@@ -86,8 +74,6 @@ class _Wait(ABC, Generic[T]):
     """One wait. Subclasses decide which outcome of a call ends it."""
 
     _NAME: ClassVar[str]
-    _RETRIED: ClassVar[tuple[type[Exception], ...]] = ()
-    """The exceptions that mean "not yet"."""
 
     def __init__(self, function: Callable[[], object], timeout_s: float, what: str) -> None:
         if not callable(function):
@@ -102,6 +88,9 @@ class _Wait(ABC, Generic[T]):
     @abstractmethod
     def _is_over(self) -> bool:
         """True if the last call has succeeded."""
+
+    def _note_failure(self, failure: AssertionError) -> None:
+        self._failure = failure
 
     def run(self, before_call: Callable[[], None] = lambda: None) -> T:
         """Blocks until a call succeeds. `before_call` can end the wait by raising an exception."""
@@ -118,8 +107,8 @@ class _Wait(ABC, Generic[T]):
                         runners[:] = runners or [stack.enter_context(self._runner_for(result))]
                         result = runners[0].run(self._awaited(result))
                     self._result, self._failure = result, None
-                except self._RETRIED as failure:
-                    self._failure = failure
+                except AssertionError as failure:
+                    self._note_failure(failure)
                 return self._is_over()
 
             if poll(call, deadline=self._deadline):
@@ -138,8 +127,8 @@ class _Wait(ABC, Generic[T]):
                 result = self._function()
                 self._result = await self._awaited(result) if inspect.isawaitable(result) else result
                 self._failure = None
-            except self._RETRIED as failure:
-                self._failure = failure
+            except AssertionError as failure:
+                self._note_failure(failure)
             if self._is_over():
                 return cast(T, self._result)
             if (now := monotonic()) >= self._deadline:
@@ -195,6 +184,11 @@ class ConditionWait(_Wait[T]):
 
     _NAME = "wait_until"
 
+    def _note_failure(self, failure: AssertionError) -> None:
+        __tracebackhide__ = True
+        failure.add_note("`wait_until` ends at a failed assertion. To wait until assertions hold, use `eventually`.")
+        raise failure
+
     def _is_over(self) -> bool:
         return bool(self._result)
 
@@ -203,7 +197,6 @@ class AssertionWait(_Wait[T]):
     """Waits for a call in which no assertion fails."""
 
     _NAME = "eventually"
-    _RETRIED = (AssertionError,)
 
     def _is_over(self) -> bool:
         # Otherwise `eventually(lambda: a == b)` or `eventually(topic.records)` would pass without checking anything.

@@ -35,7 +35,7 @@ class CommandRunner:
             try:
                 run = self._run(KitRun(trial, patience_s), folder)
             finally:
-                self._kit.reset()
+                self._kit._reset()
         return replace(run, seconds=monotonic() - began)
 
     def _run(self, kit_run: KitRun, folder: str) -> Run:

@@ -8,6 +8,7 @@ pytest_plugins = ["pytester"]
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(120)]
 
 TESTS = """
+import pytest
 from klamm.client import Admin, Consumer, Producer
 
 
@@ -41,6 +42,25 @@ def test_a_removed_fixture(klamm_isolated):
     pass
 
 
+def test_a_forgotten_await(klamm):
+    klamm.aio.assert_exactly_once([1, 2], [1])
+
+
+@pytest.mark.xfail
+def test_a_forgotten_await_with_xfail(klamm):
+    klamm.aio.topic("orders", partitions=3)
+
+
+@pytest.fixture
+def checked_at_the_end(klamm):
+    yield
+    klamm.aio.assert_at_least_once([1, 2], [1])
+
+
+def test_a_forgotten_await_in_a_fixture(checked_at_the_end):
+    pass
+
+
 def test_it_fails(klamm_cluster):
     with klamm_cluster.layout.nodes[0].log_path.open("a") as log:
         log.write("2026-01-01 00:00:00,000 INFO node=controller-1 klamm.x all_is_well\\n")
@@ -54,7 +74,8 @@ def test_each_test_finds_a_clean_cluster_and_a_failed_one_shows_the_nodes_warnin
     result = pytester.runpytest_subprocess(
         "--klamm-brokers=1", "--klamm-controllers=1", "-p", "no:randomly", "--tb=short"
     )
-    result.assert_outcomes(passed=3, failed=1, errors=1)
+    result.assert_outcomes(passed=4, failed=3, errors=2)
+    result.stdout.fnmatch_lines([f"*never awaited*{name}() at *test_each*" for name in ("least_once", "once", "topic")])
     result.stdout.fnmatch_lines(
         ["*Use the fixture klamm with*isolated=True*", "*Warnings of Klamm's nodes*", "*disk_is_slow*"]
     )

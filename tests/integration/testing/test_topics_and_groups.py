@@ -129,6 +129,40 @@ def test_a_consumer_that_assigns_itself_must_commit_all_partitions_unless_some_a
     klamm.group("billing").wait_caught_up(partitions=[0], timeout_s=0)
 
 
+def test_a_wait_for_nothing_does_not_succeed(klamm: Kit) -> None:
+    async def never(record: object) -> bool:
+        return False
+
+    orders, billing = klamm.topic("orders"), klamm.group("billing")
+    with pytest.raises(WaitTimeoutError, match="no consumer has joined"):
+        billing.wait_caught_up("orders", timeout_s=0)
+    orders.seed(["lost"])
+    with Admin() as admin:
+        admin.alter_consumer_group_offsets("billing", {TopicPartition("orders", 0): 0})
+    for partitions in ([], [7]):
+        with pytest.raises(WaitTimeoutError):
+            billing.wait_caught_up(partitions=partitions, timeout_s=0)
+    with pytest.raises(ValueError, match="at once"):
+        orders.wait_for(0)
+    with pytest.raises(TypeError, match="async"):
+        orders.wait_for(where=never)
+
+
+def test_a_deleted_source_does_not_hide_its_loss(klamm: Kit) -> None:
+    klamm.topic("orders").seed([1, 2])
+    with Admin() as admin:
+        admin.delete_records({TopicPartition("orders", 0): 1})
+    with pytest.raises(AssertionError, match="records of orders-0 were deleted"):
+        klamm.assert_exactly_once("orders", [2])
+
+
+def test_a_reset_reports_what_the_test_before_it_has_missed(klamm: Kit) -> None:
+    klamm.on("Produce", topic="invoice").lose_response()
+    klamm.bad_record("ordres")
+    with pytest.raises(AssertionError, match=r"(?s)A fault never fired.*A bad record was never written"):
+        klamm.reset()
+
+
 def test_leaders_and_coordinators_move(klamm: Kit) -> None:
     orders, billing = klamm.topic("orders"), klamm.group("billing")
     seeded, leader, coordinator = orders.seed(["a"]), orders.leader(), billing.coordinator()

@@ -39,6 +39,11 @@ def test_a_check_of_nothing_fails() -> None:
         check_counts(rows("orders"), rows("invoices"), may_repeat=False)
 
 
+def test_sources_without_an_identity_do_not_hide_a_loss() -> None:
+    with pytest.raises(DeliveryError, match="check `source`"):
+        check_counts(rows("orders", None, None), rows("invoices", None), may_repeat=True)
+
+
 def test_doubles_are_located_and_long_lists_are_cut() -> None:
     results = Side("out.v2", [Item(0, 1, 4), Item(0, 1, 5), Item(0, 2, 0)])
     with pytest.raises(DeliveryError) as raised:

@@ -49,6 +49,16 @@ def test_a_crash_loop_is_reported_with_the_output(run: Run) -> None:
         program.check()
 
 
+def test_stop_does_not_hide_a_crash_that_the_test_has_not_seen(run: Run) -> None:
+    program = run("exit 3", restart=False)
+    eventually(lambda: not program.is_running)
+    program.stop()
+    with pytest.raises(ProgramError, match="exit code 3"):
+        program.check()
+    program.stop()
+    program.check()
+
+
 def test_crashes_after_faults_are_no_crash_loop(run: Run) -> None:
     program = run("exit 3", fault_hits=itertools.count().__next__)
     eventually(lambda: program.crashes > 4)

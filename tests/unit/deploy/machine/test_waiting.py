@@ -14,7 +14,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from klamm.deploy.machine.errors import WaitTimeoutError
 from klamm.deploy.machine.polling import monotonic
-from klamm.deploy.machine.waiting import async_eventually, async_wait_until, eventually, wait_until
+from klamm.deploy.machine.waiting import eventually, wait_until
+from klamm.testing import async_eventually, async_wait_until
 from klamm.transport.real_time import wall_time
 
 
@@ -69,7 +70,7 @@ def test_a_condition_that_only_returns_none_times_out_and_points_to_eventually(w
 
 @both
 def test_a_failed_assertion_ends_the_wait_for_a_condition(wait: Callable[..., Any]) -> None:
-    with pytest.raises(AssertionError):
+    with pytest.raises(AssertionError, match="use `eventually`"):
         wait(Mock(side_effect=[AssertionError(), True]))
 
 

@@ -1,0 +1,129 @@
+"""Finds failures that would never reach the test: a call that was not awaited, and errors in threads and tasks.
+
+Python only warns of these, so the test would pass although one of its checks has failed or has never run.
+"""
+
+from __future__ import annotations
+
+import gc
+import inspect
+import logging
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Coroutine
+from functools import partial, wraps
+from typing import Any, Final, ParamSpec, TypeVar
+
+from ..deploy.machine.errors import DeployError
+
+T = TypeVar("T")
+Arguments = ParamSpec("Arguments")
+
+_ACTIVE: Final[list[Watch]] = []
+"""The last one gets all findings. There are several if a test opens a further kit."""
+
+
+class Watch:
+    """Collects the unnoticed failures of one kit, between `start` and `stop`."""
+
+    def __init__(self) -> None:
+        self._calls: dict[object, Callable[[], str | None]] = {}
+        self._errors: list[tuple[str, bool]] = []  # each with whether it is a failed check
+        self._older_threads: list[threading.Thread] = []
+        self._has_failed_call = False
+        self._excepthook = threading.excepthook
+
+    def start(self) -> None:
+        if self not in _ACTIVE:
+            _ACTIVE.append(self)
+            self._older_threads = threading.enumerate()
+            self._excepthook = threading.excepthook = partial(self._note_thread, threading.excepthook)
+            logging.getLogger("asyncio").addFilter(self._note_task)
+
+    def stop(self) -> None:
+        if self in _ACTIVE:
+            _ACTIVE.remove(self)
+            logging.getLogger("asyncio").removeFilter(self._note_task)
+            if threading.excepthook is self._excepthook and isinstance(self._excepthook, partial):
+                threading.excepthook = self._excepthook.args[0]
+
+    def take_problems(self, *, with_crashes: bool) -> list[str]:
+        """Returns the findings, and forgets them. Without `with_crashes`, threads count only for failed assertions."""
+        if self._has_failed_call:
+            gc.collect()  # asyncio reports the error of a task only when the task is freed
+        calls, errors = list(self._calls.values()), self._errors
+        self._calls, self._errors, self._has_failed_call = {}, [], False
+        unfinished = filter(None, (problem() for problem in calls))
+        return [*unfinished, *(text for text, is_check in errors if is_check or with_crashes)]
+
+    def _note_thread(self, previous: Callable[[Any], object], event: threading.ExceptHookArgs) -> None:
+        error = event.exc_value
+        if _ACTIVE[-1:] == [self] and event.thread not in self._older_threads and not isinstance(error, SystemExit):
+            text = f"A thread has ended with an error:\n{''.join(traceback.format_exception(error))}"
+            self._errors.append((text, isinstance(error, AssertionError)))
+        previous(event)
+
+    def _note_task(self, record: logging.LogRecord) -> bool:
+        # Client libraries leave errors in tasks of their own, so only those of checks and of the kit count.
+        error = record.exc_info[1] if record.exc_info else None
+        if _ACTIVE[-1:] == [self] and isinstance(error, AssertionError | DeployError):
+            text = f"A task has failed, and the test did not await it:\n{''.join(traceback.format_exception(error))}"
+            self._errors.append((text, isinstance(error, AssertionError)))
+        return True
+
+
+def expect_await(name: str) -> Callable[[], object]:
+    """Fails the test unless the returned function is called. The message names the line that called the caller."""
+    calls, key, message = _ACTIVE[-1]._calls if _ACTIVE else {}, object(), _never_awaited(name, _place())
+    calls[key] = lambda: message
+    return lambda: calls.pop(key, None)
+
+
+def must_await(
+    function: Callable[Arguments, Coroutine[Any, Any, T]],
+) -> Callable[Arguments, Coroutine[Any, Any, T]]:
+    """Makes the test fail if a call of this async function does not run to its end. Only a wait may be cancelled."""
+    name = function.__name__
+
+    @wraps(function)
+    def call(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Coroutine[Any, Any, T]:
+        if not _ACTIVE:
+            return function(*args, **kwargs)
+        watch, place = _ACTIVE[-1], _place()
+
+        async def run() -> T:
+            __tracebackhide__ = True
+            try:
+                result = await function(*args, **kwargs)
+            except Exception:
+                watch._has_failed_call = True
+                watch._calls.pop(coroutine, None)
+                raise
+            watch._calls.pop(coroutine, None)
+            return result
+
+        def problem() -> str | None:
+            if inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+                coroutine.close()
+                return _never_awaited(name, place)
+            return None if "wait" in name else f"A call did not finish: {name}() at {place}\n  await its task"
+
+        coroutine = run()
+        watch._calls[coroutine] = problem
+        return coroutine
+
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(call)
+    return call
+
+
+def _never_awaited(name: str, place: str) -> str:
+    return f"A call was never awaited, so it did nothing: {name}() at {place}\n  write `await` before it"
+
+
+def _place() -> str:
+    frame = sys._getframe(2)
+    while frame.f_back is not None and frame.f_globals.get("__package__") == __package__:
+        frame = frame.f_back
+    return f"{frame.f_code.co_filename}:{frame.f_lineno}"
