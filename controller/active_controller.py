@@ -28,6 +28,7 @@ from ..cluster.security.audit_trail import AuditTrail, log_change
 from ..cluster.security.authorization import Authorization
 from ..cluster.security.command_rights import missing_right
 from ..cluster.security.scram_credential import ScramCredential
+from ..cluster.security.settings_access import name_replaced_settings
 from ..proto.command_pb2 import (
     ELECTION_UNCLEAN,
     BecomeControllerCommand,
@@ -192,6 +193,7 @@ class ActiveController:
                 )
         if command.principal:
             command.request_id = _owned_id(command)
+            name_replaced_settings(command, self._machine.image)
         timeout_ms = max(1, min(timeout_ms, PROPOSE_TIMEOUT_MS_MAX))
         if kind in VOTER_CHANGES:
             return await self._change_voters(command, timeout_ms)

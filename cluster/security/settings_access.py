@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from ...proto.command_pb2 import ALTER_CONFIG_DELETE, AlterConfigsResource
+from ...proto.command_pb2 import ALTER_CONFIG_DELETE, AlterConfigsResource, Command
 from ...proto.errors import ErrorCode
 from ..dynamic_keys import is_of_security
 from ..group_settings import DEAD_LETTER_TOPIC
@@ -65,3 +65,16 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
             if config.name == DEAD_LETTER_TOPIC and config.operation != ALTER_CONFIG_DELETE and config.value.strip():
                 refusal = "To name a dead-letter topic, you need Write on it"
                 yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, config.value.strip(), refusal)
+
+
+def name_replaced_settings(command: Command, image: MetadataImage) -> None:
+    """Changes a replacement of a broker's settings into deletions of those that `further_rights` has seen in `image`.
+
+    Otherwise it would also remove settings of TLS or SASL that are committed between that check and its own turn.
+    """
+    for resource in command.incremental_alter_configs.resources:
+        if resource.replace and resource.resource_type == CONFIG_RESOURCE_BROKER:
+            stored = image.configs.get((CONFIG_RESOURCE_BROKER, resource.resource_name), {})
+            for name in sorted(stored.keys() - {config.name for config in resource.configs}):
+                resource.configs.add(name=name, operation=ALTER_CONFIG_DELETE)
+            resource.replace = False

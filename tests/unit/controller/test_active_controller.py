@@ -400,6 +400,36 @@ def test_a_client_needs_the_right_at_the_controllers_too(caplog: pytest.LogCaptu
     run(test, lambda: OneController(authorization=authorization))
 
 
+def test_replacing_all_settings_removes_none_that_the_check_of_rights_has_not_seen() -> None:
+    """Removing a setting of TLS takes Alter, but the rights are checked before earlier commands are committed."""
+    client_auth = "listener.name.kafka.ssl.client.auth"
+
+    def change(name: str, value: str, *, replaces: bool = False) -> Command:
+        command = retention("User:ann", 1)
+        (resource,) = command.incremental_alter_configs.resources
+        resource.configs[0].name, resource.configs[0].value, resource.replace = name, value, replaces
+        resource.resource_name = "1"
+        return command
+
+    async def test(node: OneController) -> None:
+        await activate(node)
+        await node.submit(register_command())
+        await node.submit(change("log.retention.ms", "1"))
+        assert node.machine.image.configs[CONFIG_RESOURCE_BROKER, "1"]
+        node.raft.stuck = asyncio.Event()
+        racing = change(client_auth, "required"), change("max.connections", "99", replaces=True)
+        responses = asyncio.gather(*map(node.submit, racing))
+        await asyncio.sleep(0)
+        node.raft.stuck.set()
+        await responses
+        assert node.machine.image.configs[CONFIG_RESOURCE_BROKER, "1"] == {
+            client_auth: "required",
+            "max.connections": "99",
+        }
+
+    run(test)
+
+
 def test_a_controller_that_is_not_active_refuses_nobody_by_rules_that_it_may_not_know() -> None:
     """Clients give up after such an error. NOT_CONTROLLER sends the broker to the active controller instead."""
 
