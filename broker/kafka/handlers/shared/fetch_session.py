@@ -216,9 +216,10 @@ class FetchSessions:
     def _open(
         self, answered: Sequence[Answered], uses_topic_ids: bool, now_ms: int, owner: str, user: str
     ) -> tuple[ErrorCode, int, Sequence[Answered]]:
-        if not self.budget.admits(user, len(answered)):
-            self.budget.report("refused", user)
-            return ErrorCode.NONE, NO_SESSION, answered
+        while not self.budget.admits(user, len(answered)):
+            if not self._evict_stale(now_ms):
+                self.budget.report("refused", user)
+                return ErrorCode.NONE, NO_SESSION, answered
         if not self._evict_for(len(answered), now_ms):
             return ErrorCode.NONE, NO_SESSION, answered
         session_id = self._new_id()
@@ -241,11 +242,7 @@ class FetchSessions:
         """True if a session with `size` partitions may open. If needed, evicts a stale or a smaller session."""
         if self._sessions_max <= 0:
             return False
-        if len(self._sessions) < self._sessions_max:
-            return True
-        oldest = next(iter(self._sessions.values()))
-        if now_ms - oldest.used_ms > self._eviction_ms:
-            self._remove(oldest)
+        if len(self._sessions) < self._sessions_max or self._evict_stale(now_ms):
             return True
         if now_ms < self._refused_until_ms and size <= self._refused_size:
             return False
@@ -255,6 +252,14 @@ class FetchSessions:
             self._refused_until_ms, self._refused_size = now_ms + _REFUSAL_MS, size
             return False
         self._remove(smallest)
+        return True
+
+    def _evict_stale(self, now_ms: int) -> bool:
+        """Evicts the least recently used session if it is stale. Nothing else ends that of a consumer that has died."""
+        oldest = next(iter(self._sessions.values()), None)
+        if oldest is None or now_ms - oldest.used_ms <= self._eviction_ms:
+            return False
+        self._remove(oldest)
         return True
 
     def _touch(self, session: FetchSession, now_ms: int) -> None:

@@ -276,6 +276,18 @@ def test_the_sessions_of_one_user_leave_partitions_for_the_others(monkeypatch: p
     assert [opens(user) for user in ("ann", "ann", "ann", "bob")] == [True, True, False, True]
 
 
+def test_the_sessions_of_dead_consumers_do_not_keep_their_users_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetch_session, "CACHED_PARTITIONS_MAX", 20)
+    cache, partitions = sessions(100), [wanted(number) for number in range(5)]
+
+    def opens(now_ms: int) -> bool:
+        context = cache.context(request(0, 0, *partitions), 12, now_ms, user="ann")
+        return bool(context.response([(each, outcome(5)) for each in partitions])[1])
+
+    assert [opens(now_ms) for now_ms in (0, 0, 0, fetch_session.EVICTION_MS + 1)] == [True, True, False, True]
+    assert len(cache) == 2
+
+
 def test_names_that_no_topic_can_have_are_not_kept() -> None:
     cache, error = sessions(), outcome(error=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     client = Client(cache)
