@@ -220,6 +220,7 @@ class BrokerServer:
         await self._grpc.start()
         if self._kafka is not None:
             self._kafka.limits.is_cut_off = components.cut_off.is_cut_off
+            self._kafka.limits.all_places.append(components.connections.places)
             await self._kafka.serve(components.kafka_context)
         self._watching += (
             asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),

@@ -24,6 +24,7 @@ from ...proto.kafka_types import OutdatedVersionError, WireError
 from ..access.connections import OpenConnection
 from ..security.identity import NOBODY, identify
 from ..security.sasl.exchange import LoginError
+from .connection_limits import LONG_REQUEST_SECONDS
 from .dispatch import Dispatcher, Encode, Slot
 from .framing import FrameReader
 from .listener_context import ListenerContext
@@ -454,12 +455,13 @@ class Connection(asyncio.BufferedProtocol):
             self._settle()
 
     def _begin(self, frame: bytearray) -> None:
-        login = self._login
+        login, began = self._login, self._now()
         try:
             if login is None or login.is_permanent:
                 self._dispatcher.dispatch(frame, self)
             else:
                 login.step(frame, self)
+            self._pause_if_long(began)
         except OutdatedVersionError:
             self._closing = True  # without a line for each connection: such clients try again many times a second
             self.close("its client is too old")
@@ -468,6 +470,13 @@ class Connection(asyncio.BufferedProtocol):
         except Exception:
             self._limits.log.exception("kafka_request_failed peer=%s", self.peer)
             self.close("a request failed")
+
+    def _pause_if_long(self, began: float) -> None:
+        seconds, login = self._now() - began, self._login
+        if seconds <= LONG_REQUEST_SECONDS or self._closing or (login is not None and login.is_unauthenticated):
+            return
+        if pause_ms := self._limits.pause_after_long_request(self.user, seconds):
+            self.throttle(pause_ms)
 
     # --- responses -------------------------------------------------------------------------------------------
 
@@ -491,6 +500,7 @@ class Connection(asyncio.BufferedProtocol):
         self.active_at = self._now()
         try:
             self._dispatcher.finish(slot, encode, future.result())
+            self._pause_if_long(self.active_at)
         except WireError as error:
             self.close(str(error))
             return

@@ -11,9 +11,10 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from ...cluster.process.bounded_log import BoundedLog
+from ...cluster.process.time_slice import TIME_SLICE_SECONDS
 from ...cluster.security.acls import normal_host
 from ...cluster.security.rates import SampledRate
 from ...transport.budget import Budget
@@ -30,6 +31,11 @@ _ARRIVAL_SECONDS_MAX: Final = 60.0
 """Only while others wait for its memory, a request must keep arriving, and be complete within a minute."""
 PAUSED_BYTES_MAX: Final = 256 * 1024 * 1024
 """For the read buffers of the connections that wait for memory."""
+_NEARLY_EMPTY: Final = 64
+"""Long polls always hold a little of the memory for requests. Up to one part in this many counts as nothing."""
+LONG_REQUEST_SECONDS: Final = 2 * TIME_SLICE_SECONDS
+_LONG_REQUEST_SECONDS_MAX: Final = 1.0
+"""If a request seems to take longer, the whole process has probably stood still."""
 
 
 class LimitedConnection(Protocol):
@@ -87,6 +93,8 @@ class ConnectionLimits:
         self._sweep: asyncio.TimerHandle | None = None
         self._is_stopped = False
         self.is_cut_off: Callable[[], bool] = lambda: False
+        self._paused_until: dict[str, float] = {}  # by user, after long requests
+        self.all_places: Final[list[Budget[Any]]] = [self.places]  # the broker adds those of its gRPC port
 
     def reconfigure(self, config: KafkaConfig) -> None:
         """Takes new limits for new connections. As in Kafka, those that are open stay."""
@@ -169,6 +177,21 @@ class ConnectionLimits:
         self.places.release(connection)
         self.held(connection, 0, 0)
 
+    # --- time on the event loop ------------------------------------------------------------------------------
+
+    def pause_after_long_request(self, user: str, seconds: float) -> int:
+        """For how many milliseconds a connection must wait, after its request has blocked the event loop this long.
+
+        A request with thousands of partitions is served in one piece. If other users are connected, they then get as
+        much time. The pauses of a user add up, so more connections get it no more time.
+        """
+        if all(each.total == each.held_by(user) for each in self.all_places):
+            return 0
+        now, seconds = self.now(), min(seconds, _LONG_REQUEST_SECONDS_MAX)
+        until = max(self._paused_until.get(user, 0.0), now - seconds) + 2 * seconds
+        self._paused_until = {each: end for each, end in self._paused_until.items() if end > now} | {user: until}
+        return round(1000 * (until - now))
+
     # --- memory of responses ---------------------------------------------------------------------------------
 
     def unsent(self, connection: LimitedConnection, size: int) -> None:
@@ -199,8 +222,9 @@ class ConnectionLimits:
                 first.control_reading()
 
     def _admit(self, connection: LimitedConnection) -> bool:
-        # A request may be larger than the whole limit. It is then served alone.
-        if self.requests.total and not self.requests.admits(connection.user, connection.unfinished_bytes):
+        # A request may be larger than its user's share, or than the whole limit. It is then served alone.
+        is_alone = self.requests.total <= self.requests.limit // _NEARLY_EMPTY
+        if not is_alone and not self.requests.admits(connection.user, connection.unfinished_bytes):
             return False
         self.requests.add(connection, connection.user, connection.unfinished_bytes)
         self._arriving[connection] = self.now()

@@ -2,8 +2,8 @@
 
 For each attack, it prints by how much the server's memory grew at its peak, and how many times as long the other user's
 writes took as just before (medians, over Kafka's protocol and over gRPC): while the attacker was filling the buffer,
-and while it held it. The exit code is 1 if the memory left its limit, or if a write beside a held buffer took more than
-three times as long. Attacker, writer and servers share this machine, so the first figure also shows its lack of cores.
+and while it held it. The exit code is 1 if the memory left its limit, or if writes took more than three times as long
+in either phase. Attacker, writer and servers share this machine, so the first figure also shows its lack of cores.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def measure(attack: Attack, target: Target, server: psutil.Process, writes: Sequ
             attacker.join()
     growth_mib = (max(sizes) - sizes[0]) // MIB
     first, second = ([now / then for now, then in zip(each, before, strict=True)] for each in (filling, holding))
-    is_good = is_full.is_set() and growth_mib <= attack.growth_mib_max and max(second) <= SLOWDOWN_MAX
+    is_good = is_full.is_set() and growth_mib <= attack.growth_mib_max and max(*first, *second) <= SLOWDOWN_MAX
     print(
         f"{attack.buffer:25} {attack.name:39} {attack.server:8} +{growth_mib:4} of {attack.growth_mib_max:4} MiB "
         f"(from {sizes[0] // MIB:3})  filling {first[0]:4.1f} {first[1]:4.1f}  "

@@ -114,6 +114,29 @@ def test_many_requests_at_once_leave_others_their_turn(monkeypatch: pytest.Monke
     assert begun_before_others[0] < 50
 
 
+@pytest.mark.interpreted
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_long_request_is_followed_by_a_pause_if_other_users_are_there(is_alone: bool) -> None:
+    parked, clock, pauses = Parked(), SimpleNamespace(seconds=0.0), list[int]()
+
+    def handle(request: Any, context: Any) -> Any:
+        clock.seconds += 0.5 * (request.group_id == "long")
+        return parked(request, context)
+
+    async def test(served: Serving) -> None:
+        limits: Any = served.listener.limits
+        limits.now = lambda: clock.seconds
+        limits.places.set(object(), HOST if is_alone else "User:other", 1)
+        async with served.client() as first, served.client() as second:
+            for client, group in ((first, "short"), (first, "long"), (second, "long")):
+                await client.call("heartbeat", 3, group_id=group, generation_id=1, member_id="now")
+
+    with handlers(heartbeat=handle), pytest.MonkeyPatch.context() as patched:
+        patched.setattr(connection.Connection, "throttle", lambda _, pause_ms: pauses.append(pause_ms))
+        run(test)
+    assert pauses == ([] if is_alone else [500, 1_000])  # the second connection does not get the others' time
+
+
 def test_an_empty_frame_behind_a_produce_that_waits_closes_the_connection(caplog: pytest.LogCaptureFixture) -> None:
     async def wait_for_ever(*_: Any) -> Any:
         await asyncio.get_running_loop().create_future()
@@ -539,6 +562,24 @@ async def begin_request(stack: AsyncExitStack, served: Serving, size: int, host:
         )
     )
     return KafkaClient(reader, writer, None)
+
+
+@pytest.mark.parametrize("size", [600_000, 1_010_000])
+def test_a_request_above_the_share_does_not_wait_for_long_polls(size: int) -> None:
+    """Some consumer always has one under way, so the memory for requests is never entirely free."""
+    parked = Parked()
+
+    async def test(served: Serving) -> None:
+        async with served.client() as polling, AsyncExitStack() as stack:
+            heartbeat(served, polling, "a")
+            await soon(lambda: "a" in parked.waiting)
+            client = await begin_request(stack, served, size, HOST)
+            assert not served.listener.limits.requests.actions
+            client.send_bytes(sync_group(size)[5000:])
+            await client.receive_frame()
+
+    with handlers(heartbeat=parked, sync_group=synced):
+        run(test, queued_request_bytes_max=1_000_000)
 
 
 @pytest.mark.parametrize("attackers", [1, 3])
