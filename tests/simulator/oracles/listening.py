@@ -220,6 +220,9 @@ class _Logs:
         for partition, log in manager.logs.items():
             if log.topic_id == placeholder_id(log.topic_partition.topic):
                 self._lost_topic_id(node.broker_id, log)
+            if log.shortening is not None and (node.broker_id, partition) in oracles.decay:
+                # The damage may have cost no record. But the broker cannot know that, and registers as unclean.
+                oracles.commits.distrusted.add(node.broker_id)
             if oracles.durability is not None and oracles.durability.loaded(node, partition, log):
                 continue
             damaged = (node.broker_id, partition) in oracles.decay
