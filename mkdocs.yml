@@ -83,6 +83,7 @@ nav:
           - use/grpc.md
       - Test a program:
           - testing/index.md
+          - testing/existing-suites.md
           - testing/faults.md
           - testing/time.md
           - testing/queues.md

@@ -31,7 +31,7 @@ from ..cluster.process.open_files import raise_open_files_limit
 from ..cluster.process.system_clock import SystemClock
 from ..cluster.settings.node_config import Address
 from ..proto.errors import InconsistentClusterIdError, KafkaError
-from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerId
+from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER
 from ..transport.cancellation import end_tasks
 from ..transport.node_network import AWAITED_BROKERS_VARIABLE
 from ..transport.shielding import shielded
@@ -249,7 +249,7 @@ class BrokerServer:
     async def _await_brokers(self, count: int) -> None:
         """Waits until this many brokers are active, so that the starter of a local cluster need not poll them."""
         components = self.components
-        while not all(components.metadata.image.is_active(BrokerId(number + 1)) for number in range(count)):
+        while sum(broker.active for broker in components.metadata.image.brokers.values()) < count:
             await components.metadata.wait_for(components.metadata.image.end_offset + 1, METADATA_TIMEOUT_MS)
 
     def metrics(self) -> Iterator[Family]:

@@ -40,6 +40,8 @@ COMMANDS: Final = (
     LazyCommand("recover", "recover:recover", "Bring back a cluster whose controllers are lost or behind."),
     LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
     LazyCommand("requests", "requests:requests", "Show the requests that a test cluster has seen."),
+    LazyCommand("run", "run:run", "Run a program beside a new test cluster."),
+    LazyCommand("reset", "run:reset", "Empty a test cluster."),
     LazyCommand("check", "check:check", "Search for the fault that makes a test fail."),
     LazyCommand("profile", "profiles:commands", "Name the clusters that you work with, and log in to them."),
     LazyCommand("topics", "topics:commands", "Create, list, describe, alter, trim and delete topics."),

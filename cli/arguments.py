@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeVar
 
 import typer
 
@@ -18,6 +18,7 @@ from .completion import complete_topic
 Topic = Annotated[str, typer.Argument(help="The name of the topic.", autocompletion=complete_topic)]
 
 _NAME: Final = re.compile(r"(?:([a-z]+)-)?(\d{1,9})")
+T = TypeVar("T")
 _COMBINED: Final = "node"
 
 
@@ -72,6 +73,16 @@ def parse_time(text: str, option: str = "--timestamp") -> int:
     """Returns a time in milliseconds since 1970. :raises typer.BadParameter: the text is not a time"""
     with reading_option(option):
         return parse_time_ms(text, now_ms())
+
+
+def parse_each(parse: Callable[[list[str]], T], texts: list[str] | None, option: str, example: str) -> T:
+    """Parses an option. The parser's own error message is replaced, because it refers to pytest's configuration."""
+    for text in texts or ():
+        try:
+            parse([text])
+        except ValueError:
+            raise ValueError(f'{text!r} is not valid; write something like {option} "{example}"') from None
+    return parse(texts or [])
 
 
 def plain_settings(settings: Iterable[tuple[str, str]], option: str) -> dict[str, str]:

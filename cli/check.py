@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -17,7 +16,7 @@ from ..testing.explorer.search import Runner, explore
 from ..testing.explorer.trial import Cause, Run, Trial
 from ..testing.fault_command import as_command
 from ..testing.options import TopicOptions, parse_settings, parse_topics, parse_variables
-from .arguments import plain_settings
+from .arguments import parse_each, plain_settings
 from .control import CHECK_FAILED
 from .fault import parse_fault
 from .terminal.output import client_errors, fail, say
@@ -25,7 +24,6 @@ from .terminal.output import client_errors, fail, say
 if TYPE_CHECKING:
     from ..testing.kit import Kit
 
-T = TypeVar("T")
 Texts = list[str] | None
 
 
@@ -71,12 +69,12 @@ def check(
         kinds: dict[str, Any] = {"only": only, "skip": skip, "also": also, "clients": clients, "inputs": inputs}
         given = {name: value for name, value in kinds.items() if value}
         options = read_options(seconds=seconds, runs=runs, seeds=seeds, seed=seed, **given)
-        wanted = _parsed(parse_topics, topics, "--topic", "orders partitions=3")
+        wanted = parse_each(parse_topics, topics, "--topic", "orders partitions=3")
         wanted = [replace(each, settings=plain_settings(each.settings.items(), "--topic")) for each in wanted]
-        templates = _parsed(parse_variables, variables, "--env", "KAFKA_BROKERS")
+        templates = parse_each(parse_variables, variables, "--env", "KAFKA_BROKERS")
         for rule in trial:
             check_rule(rule)
-        pairs = _parsed(parse_settings, settings, "--setting", "num.partitions=3").items()
+        pairs = parse_each(parse_settings, settings, "--setting", "num.partitions=3").items()
         kit = Kit(brokers=brokers, settings=plain_settings(pairs, "--setting"), spare=False)
         for rule in trial:
             check_broker(rule.selector.broker, kit.cluster.layout)
@@ -89,16 +87,6 @@ def check(
         runner = _printing(CommandRunner(kit, command, programs or (), timeout))
         has_failed = _replay(runner, trial) if trial else _explore(runner, _applicable(options, bool(programs)))
     raise typer.Exit(CHECK_FAILED if has_failed else 0)
-
-
-def _parsed(parse: Callable[[list[str]], T], texts: Texts, option: str, example: str) -> T:
-    """Parses an option. The parser's own error message is replaced, because it refers to pytest's configuration."""
-    for text in texts or ():
-        try:
-            parse([text])
-        except ValueError:
-            raise ValueError(f'{text!r} is not valid; write something like {option} "{example}"') from None
-    return parse(texts or [])
 
 
 def _prepare(kit: Kit, topics: list[TopicOptions], variables: dict[str, str]) -> None:

@@ -26,8 +26,14 @@ def _no_file(folder: Path) -> Path:
 
 
 FOLDER: Final = Path(".klamm")
+FOLDER_VARIABLE: Final = "KLAMM_FOLDER"
 Folder = Annotated[
-    Path, typer.Option(callback=_no_file, help="The folder of the cluster, with its configuration, logs and data.")
+    Path,
+    typer.Option(
+        callback=_no_file,
+        envvar=FOLDER_VARIABLE,
+        help="The folder of the cluster, with its configuration, logs and data.",
+    ),
 ]
 
 

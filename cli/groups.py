@@ -241,7 +241,7 @@ def delete_groups(
     yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
-    """Delete groups without members, and their offsets and settings."""
+    """Delete empty groups with their offsets and settings."""
     what = f"group{'s' if len(groups) > 1 else ''} {', '.join(groups)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(groups, lambda: _names(admin)):
         confirm(f"Delete {what} with all offsets and settings", bootstrap_servers, yes=yes)

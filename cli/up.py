@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import combinations
 from pathlib import Path
 from typing import Annotated, Final
@@ -17,18 +17,27 @@ from ..client.security import FILE_VARIABLE
 from ..deploy.machine import control_process
 from ..deploy.machine.client_settings import clients_with_files, settings_path
 from ..deploy.machine.errors import DeployError, PortInUseError, check_operating_system
-from ..deploy.machine.layout import ClusterLayout, check_new_folder
+from ..deploy.machine.layout import ClusterLayout, check_broker_config, check_new_folder
 from ..deploy.machine.node_process import ProcessState
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..deploy.machine.removal import check_no_nodes, removable_folders, remove
 from ..deploy.machine.security_files import ADMIN, APP
+from ..deploy.machine.settings import SortedSettings, sort_settings
 from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock
 from .folder import FOLDER, Folder, option_for
-from .terminal.output import say
+from .terminal.output import client_errors, fail, say
 from .terminal.tables import print_nodes, shown_path
 
 _DEFAULT: Final = ClusterPlan()
+
+Settings = Annotated[
+    list[str] | None,
+    typer.Option("--setting", metavar="NAME=VALUE", help="A setting of the cluster. May be repeated."),
+]
+FirstBrokerId = Annotated[
+    int | None, typer.Option(min=0, max=1_000_000, help="The id of the first broker; the others follow. Default: 1.")
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +55,8 @@ class UpOptions:
     testing: bool = False
     registry: bool = False
     registry_port: int | None = None
+    first_broker_id: int | None = None
+    settings: SortedSettings = field(default_factory=lambda: _DEFAULT.settings)
 
     def plan(self) -> ClusterPlan:
         """Returns the plan of a new cluster with these options."""
@@ -60,6 +71,8 @@ class UpOptions:
             secure=self.secure,
             testing=self.testing,
             registry_port=self.registry_port or (REGISTRY_PORT if self.registry else None),
+            first_broker_id=_DEFAULT.first_broker_id if self.first_broker_id is None else self.first_broker_id,
+            settings=self.settings,
         )
 
 
@@ -104,6 +117,8 @@ def up(
     registry_port: Annotated[
         int | None, typer.Option(min=1, max=65535, help="The port of the schema registry. Default: 8081.")
     ] = None,
+    first_broker_id: FirstBrokerId = None,
+    settings: Settings = None,
     folder: Folder = FOLDER,
 ) -> None:
     """Start a cluster in the background. If this folder has a stopped one, start that again."""
@@ -111,7 +126,8 @@ def up(
     if controllers not in (None, 1, 3, 5):
         raise typer.BadParameter("must be 1, 3 or 5", param_hint="--controllers")
     ports = broker_port, controller_port, kafka_port, http_port
-    options = UpOptions(brokers, controllers, *ports, combined, secure, testing, registry, registry_port)
+    kinds = combined, secure, testing, registry
+    options = UpOptions(brokers, controllers, *ports, *kinds, registry_port, first_broker_id, read_settings(settings))
     if options.plan().registry_port is not None:
         check_registry_extra()
     if not exists(folder):
@@ -127,13 +143,18 @@ def up(
         if is_new_start:
             cluster.processes.kill_all()  # a schema registry that has outlived the nodes
             try:
-                cluster.start(on_progress=print)
+                with client_errors():
+                    cluster.start(on_progress=print)
             except PortInUseError as error:
                 if any(error.port == spec.port for spec in cluster.layout.registries):
                     raise DeployError(f"{error}; choose another port with --registry-port") from error
                 raise DeployError(
                     f"{error}; stop that program first, because the cluster in {folder} cannot change its ports"
                 ) from error
+            except BaseException:
+                if settings and not is_existing:  # it has no records yet, and would keep a wrong setting for good
+                    remove(folder)
+                raise
         else:
             _start_companions(cluster)
         print_nodes(cluster.status())
@@ -184,6 +205,20 @@ def clean(
     say(f"Deleted the cluster in {folder}.")
     if left:
         say(f"Other files in the folder were kept: {', '.join(left)}")
+
+
+def read_settings(texts: list[str] | None) -> SortedSettings:
+    """Reads the values of --setting. The command exits with code 2 if one has the wrong form."""
+    from ..testing.options import parse_settings
+    from .arguments import parse_each, plain_settings
+
+    try:
+        pairs = parse_each(parse_settings, texts, "--setting", "num.partitions=3").items()
+        settings = sort_settings(plain_settings(pairs, "--setting"))
+    except ValueError as error:
+        fail(str(error), code=2)
+    check_broker_config(settings.brokers)
+    return settings
 
 
 def _start_companions(cluster: StandingCluster) -> None:
@@ -274,7 +309,12 @@ def existing_cluster(folder: Path, options: UpOptions) -> StandingCluster:
         ("controller-port", options.controller_port, layout.controllers[0].port),
         ("kafka-port", options.kafka_port, layout.brokers[0].kafka_port),
         ("http-port", options.http_port, layout.brokers[0].http_port),
+        ("first-broker-id", options.first_broker_id, layout.brokers[0].node_id),
     )
+    present = {**layout.broker_config, **layout.controller_config, **layout.cluster_config}
+    if other := [name for part in options.settings for name, value in part.items() if present.get(name) != value]:
+        message = f"the cluster in {folder} was created with another {other[0]}; delete it with `klamm clean`"
+        raise typer.BadParameter(message, param_hint="--setting")
     for name, requested, actual in requested_and_actual:
         if requested is not None and requested != actual:
             message = (

@@ -26,7 +26,7 @@ from .machine.layout import BROKER, ClusterLayout, NodeSpec, check_broker_config
 from .machine.node_process import LOG_DIR_LOST, Command, ProcessState, node_command
 from .machine.node_warnings import log_sizes, warnings_since
 from .machine.polling import monotonic
-from .machine.readiness import await_cluster, await_metadata, await_unfenced
+from .machine.readiness import apply_cluster_settings, await_cluster, await_unfenced
 from .machine.registry_extra import check_registry_extra
 from .machine.security_files import ADMIN, APP
 from .machine.settings import sort_settings
@@ -62,6 +62,7 @@ class LocalCluster:
         settings: Mapping[str, object] | None = None,
         broker_config: Mapping[str, object] | None = None,
         controller_config: Mapping[str, object] | None = None,
+        first_broker_id: int = 1,
         racks: Sequence[str] = (),
         combined: bool = False,
         over_tcp: bool = False,
@@ -75,7 +76,8 @@ class LocalCluster:
         """`data_folder` is kept when the cluster ends. Without it, a temporary folder is created and removed.
 
         `settings` are any of docs/reference/configuration.md; each goes to the nodes that need it. In `broker_config`
-        and `controller_config`, one that both roles have goes to that role only.
+        and `controller_config`, one that both roles have goes to that role only. The ids of the brokers count up
+        from `first_broker_id`.
 
         The brokers are assigned to the `racks` in turn. With `combined`, a broker and a controller with the same number
         are one process, as in Kafka's combined mode. This needs less memory and starts faster, but killing one also
@@ -122,6 +124,7 @@ class LocalCluster:
             registries=int(registry),
             host=host,
             command=command,
+            first_broker_id=first_broker_id,
         )
         # This stays None until the start, so that a spare can be used, unless somebody asks for an address first.
         self._own = None if spare and can_be_spare(self._arguments) else OwnedCluster(self._arguments)
@@ -253,7 +256,8 @@ class LocalCluster:
             if wait and not brokers_await_all:
                 await_cluster(self._layout, self.observer, deadline=monotonic() + timeout_s)
             if self._lacks_settings:
-                self._apply_cluster_settings()
+                apply_cluster_settings(self._settings.cluster, self.client_settings("klamm", ADMIN), self.observer)
+                self._lacks_settings = False
             if takes_part_in_spares:
                 self._has_successor = SPARE.note_start(self._arguments)
         except BaseException:
@@ -280,15 +284,6 @@ class LocalCluster:
 
     def _lay_out_registry(self) -> None:
         self._owned.add_registry()
-
-    def _apply_cluster_settings(self) -> None:
-        from ..client import Admin, ConfigResource, ConfigResourceType
-        from ..faults.seen_request import KIT_CLIENT_PREFIX
-
-        with Admin(**self.client_settings("klamm", ADMIN), client_id=KIT_CLIENT_PREFIX) as admin:
-            admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", self._settings.cluster)])
-        await_metadata(self.observer, deadline=monotonic() + WAIT_SECONDS_MAX)
-        self._lacks_settings = False
 
     def stop(self, *, timeout_s: float = STOP_SECONDS_MAX) -> None:
         """Shuts down the brokers one by one, and then the controllers. The data is kept, and `start` starts the cluster

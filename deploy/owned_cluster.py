@@ -26,6 +26,7 @@ from .machine.node_process import (
     dismiss_reaper,
     node_command,
     node_environment,
+    start_reaper,
     tell_reaper_to_end,
 )
 from .machine.node_sockets import remove_sockets
@@ -52,6 +53,7 @@ class ClusterArguments(NamedTuple):
     registries: int
     host: str
     command: Command
+    first_broker_id: int = 1
 
 
 class OwnedCluster:
@@ -171,14 +173,7 @@ class OwnedCluster:
     def _start_reaper(self) -> None:
         # The sockets are outside of the folder if its path is long.
         folders = [self.layout.folder, self.layout.control_socket.parent] if self.arguments.data_folder is None else []
-        self._reaper = subprocess.Popen(
-            [*reaper.PYTHON, reaper.__file__, str(os.getpid()), self._token, *folders],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            cwd="/",
-            start_new_session=True,
-        )
+        self._reaper = start_reaper(self._token, folders)
 
     def _tell_reaper(self, node: NodeProcess) -> None:
         assert self._reaper is not None and self._reaper.stdin is not None  # order() has created it
@@ -204,4 +199,5 @@ def _lay_out(arguments: ClusterArguments, token: str, ports: list[int]) -> Clust
         network=TCP if arguments.over_tcp else local_network(folder),
         secure=arguments.secure,
         testing=arguments.testing,
+        first_broker_id=arguments.first_broker_id,
     )

@@ -35,7 +35,7 @@ class AttachedCluster(LocalCluster):
         self._known_layout = load_test_cluster(Path(folder), folder_option).layout
         self._control = RemoteControl(self._known_layout, folder_option)
         self._control.ended_count()  # fails if the cluster is down
-        self._settings = sort_settings(None, None, None)
+        self._settings = sort_settings(self._known_layout.cluster_config)
         self._observer = None
         self._known_users = None
         self._closed = False

@@ -33,6 +33,8 @@ class KitPool:
         self.options = options
         """The options for tests without a mark."""
         self.variables = variables
+        self.is_elsewhere = False
+        """True if the default cluster belongs to another process, which serves it at fixed ports."""
         self._topics = topics
         self._kits: list[tuple[ClusterOptions, Kit]] = []  # ordered by last use
         self._relays: list[Relay] = []
@@ -43,19 +45,22 @@ class KitPool:
         self._connections = count()
         self._lock = threading.RLock()
 
-    def promise_addresses(self) -> dict[str, str]:
+    def promise_addresses(self, kafka_port: int = 0, registry_port: int = 0) -> dict[str, str]:
         """Gives the default cluster its addresses without starting it. Returns the variables that have them.
 
-        :raises DeployError: a variable is for the schema registry, which is not installed
+        A port of 0 means any free one.
+
+        :raises DeployError: a port is in use, or the schema registry is asked for and is not installed
         """
         from .relay import Relay
 
-        if any(REGISTRY_PLACEHOLDER in template for template in self.variables.values()):
+        if registry_port or any(REGISTRY_PLACEHOLDER in template for template in self.variables.values()):
             check_registry_extra()
-        self._relays = [Relay(lambda: self._ports(of_kafka=True)), Relay(lambda: self._ports(of_kafka=False))]
+        self._relays = [Relay(lambda: self._ports(of_kafka=True), kafka_port)]
+        self._relays.append(Relay(lambda: self._ports(of_kafka=False)))
         self._addresses = Addresses(*(relay.address for relay in self._relays))
         if has_registry_extra():
-            self._relays.append(Relay(self._registry_ports))
+            self._relays.append(Relay(self._registry_ports, registry_port))
             self._addresses = self._addresses._replace(registry=f"http://{self._relays[-1].address}")
         return {**variables_for(self._addresses, self.variables), LOGIN_VARIABLE: ""}
 
@@ -150,6 +155,11 @@ class KitPool:
     def _start(self, options: ClusterOptions) -> Kit:
         from .kit import Kit
 
+        if self.is_elsewhere and options == self.options:
+            raise ValueError(
+                "with a fixed port, all workers of pytest-xdist share one cluster, which this fixture would empty; "
+                "run these tests without -n, or without the fixed port"
+            )
         kit = Kit(
             brokers=options.brokers,
             controllers=options.controllers,

@@ -16,6 +16,7 @@ Every pytest session imports this module, on Windows too. So it imports what a c
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Generator, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -45,6 +46,7 @@ _REMOVED_FIXTURES = {
     "klamm_clean_cluster": "the fixture klamm_cluster, which is cleaned after each test",
     "klamm_topic": 'klamm.topic("orders") of the fixture klamm; each test has an empty cluster',
 }
+_PORTS_VARIABLE = "KLAMM_FIXED_PORTS"  # tells the workers of xdist that their parent serves these ports
 _NO_REQUESTS = (
     "None: no program has reached the cluster. Its address is in KAFKA_BOOTSTRAP_SERVERS.\n"
     'If yours reads another variable, pass that: klamm.run(..., env={"BROKERS": klamm.bootstrap_servers})'
@@ -64,6 +66,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="N",
         help="the number of controllers: 1, 3 or 5; default: 1",
     )
+    group.addoption("--klamm-port", type=_port, metavar="PORT", help="serve Kafka's clients at localhost:PORT")
+    group.addoption("--klamm-registry-port", type=_port, metavar="PORT", help="serve the registry at localhost:PORT")
+    group.addoption(
+        "--klamm-testcontainers",
+        action="store_true",
+        help="start Klamm, without Docker, in place of the Kafka and Redpanda containers of testcontainers",
+    )
     parser.addini(
         "klamm_env",
         'variables that get the address of the cluster before anything is imported, such as "BROKERS" or'
@@ -80,6 +89,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     warning_report.add_options(parser, group)
 
 
+def _port(text: str) -> int:
+    if not text.isdecimal() or not 0 < int(text) < 2**16:
+        raise pytest.UsageError(f"klamm: a port is a number from 1 to 65535, not {text!r}")
+    return int(text)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Sets the variables of `klamm_env` before conftest.py is imported, and before pytest-django loads settings."""
@@ -94,6 +109,17 @@ def pytest_configure(config: pytest.Config) -> None:
         "klamm; a secure one needs TLS, a login and rights, and an isolated one is new for this test",
     )
     warning_report.configure(config)
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    """Starts the cluster behind a fixed port now, because an existing suite expects a broker that responds at once."""
+    pool, option = _pool(session.config), session.config.option
+    if option.klamm_port and not option.collectonly and not pool.is_elsewhere:
+        try:
+            with _clear_errors():
+                pool.default()
+        except pytest.fail.Exception as error:
+            raise pytest.UsageError(error.msg) from None
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
@@ -113,18 +139,28 @@ def _pool(config: pytest.Config) -> KitPool:
         stack = contextlib.ExitStack()
         config.add_cleanup(stack.close)
         stack.callback(pool.close)
-        if variables:
-            try:
-                stack.enter_context(_environment(pool.promise_addresses()))
-            except DeployError as error:
-                raise pytest.UsageError(f"klamm: {error}") from None
+        ports = [_option(config, name) or 0 for name in ("klamm_port", "klamm_registry_port")]
+        pool.is_elsewhere = any(ports) and os.environ.get(_PORTS_VARIABLE) == str(ports)
+        try:
+            if (variables or any(ports)) and not pool.is_elsewhere:
+                stack.enter_context(_environment({**pool.promise_addresses(*ports), _PORTS_VARIABLE: str(ports)}))
+            if _option(config, "klamm_testcontainers"):
+                from .container_stand_in import replace_containers
+
+                stack.enter_context(replace_containers(settings))
+        except (DeployError, ImportError) as error:
+            raise pytest.UsageError(f"klamm: {error}") from None
     return config.stash[_POOL]
 
 
-def _size(config: pytest.Config) -> tuple[int, int]:
+def _option(config: pytest.Config, name: str) -> Any:
     # `getoption` does not work before conftest.py is imported, and a worker of xdist gets its options only later.
-    given = {**vars(config.known_args_namespace), **{k: v for k, v in vars(config.option).items() if v is not None}}
-    brokers, controllers = given.get("klamm_brokers"), given.get("klamm_controllers")
+    value = getattr(config.option, name, None)
+    return getattr(config.known_args_namespace, name, None) if value is None or value is False else value
+
+
+def _size(config: pytest.Config) -> tuple[int, int]:
+    brokers, controllers = _option(config, "klamm_brokers"), _option(config, "klamm_controllers")
     return 3 if brokers is None else brokers, 1 if controllers is None else controllers
 
 

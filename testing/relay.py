@@ -12,37 +12,47 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from ..deploy.machine.ports import PortReservation
+
 _HOST: Final = "127.0.0.1"
+_IPV6_HOST: Final = "::1"
 _CHUNK_BYTES: Final = 64 * 1024
 
 
 class Relay:
     """Passes each connection on to a broker."""
 
-    def __init__(self, ports: Callable[[], Sequence[int]]) -> None:
+    def __init__(self, ports: Callable[[], Sequence[int]], port: int = 0) -> None:
         """`ports` is called for each connection, and may be slow. The connection goes to the first port that accepts
         it.
+
+        A fixed `port` is served at both addresses of "localhost", so that no client reaches another program there.
+
+        :raises DeployError: the fixed port is in use, or needs root permissions
         """
         self._ports = ports
-        self._listener = socket.create_server((_HOST, 0))
-        self._listener.settimeout(None)
-        self._port = self._listener.getsockname()[1]
         self._is_closed = False
-        self.address = f"{_HOST}:{self._port}"
-        self._accepting = _start(self._accept)
+        listeners = [
+            socket.create_server((host, port), family=socket.AF_INET6 if host == _IPV6_HOST else socket.AF_INET)
+            for host in (_free_hosts(port) if port else [_HOST])
+        ]
+        self.port: int = listeners[0].getsockname()[1]
+        self.address = f"{_HOST}:{self.port}"
+        self._accepting = {listener: _start(self._accept, listener) for listener in listeners}
 
     def close(self) -> None:
         """Stops listening. Connections end with their brokers."""
         self._is_closed = True
-        with contextlib.suppress(OSError):  # only a connection wakes `accept` on every system
-            socket.create_connection((_HOST, self._port), timeout=1).close()
-            self._accepting.join(1)
-        self._listener.close()
+        for listener, thread in self._accepting.items():
+            with listener, contextlib.suppress(OSError):  # only a connection wakes `accept` on every system
+                socket.create_connection(listener.getsockname()[:2], timeout=1).close()
+                thread.join(1)
 
-    def _accept(self) -> None:
+    def _accept(self, listener: socket.socket) -> None:
         while True:
             try:
-                client, _ = self._listener.accept()
+                listener.settimeout(None)
+                client, _ = listener.accept()
             except ConnectionError:  # the client has left already
                 continue
             except OSError:
@@ -66,6 +76,16 @@ class Relay:
                     _copy(client, broker)
                     responses.join()
                 return
+
+
+def _free_hosts(port: int) -> list[str]:
+    """Returns the addresses of "localhost". :raises DeployError: the port is not free at one of them"""
+    PortReservation(_HOST, port).close()
+    try:
+        PortReservation(_IPV6_HOST, port).close()
+    except OSError:  # this machine has no IPv6
+        return [_HOST]
+    return [_HOST, _IPV6_HOST]
 
 
 def _copy(source: socket.socket, target: socket.socket) -> None:

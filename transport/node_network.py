@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from .tls.certificates import Certificates
 
 AWAITED_BROKERS_VARIABLE: Final = "KLAMM_AWAITED_BROKERS"
-"""Set to N for the nodes of a new local cluster: a broker then says READY only once brokers 1 to N are unfenced."""
+"""Set to N for the nodes of a new local cluster: a broker then says READY only once N brokers are unfenced."""
 SETUP_TIMEOUT_MS: Final = 5_000
 """The default time for opening a connection. With TLS, that takes three or four round trips."""
 PATH_BYTES_MAX: Final = 100

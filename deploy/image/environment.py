@@ -106,7 +106,7 @@ def node_settings(
     of_file = ConfigErrors()
     found = parse_properties(mounted, of_file)
     remarks = list(of_file.take_remarks())
-    found |= _named(with_apaches_names(without_security_variables(environment)), remarks)
+    found |= named_settings(with_apaches_names(without_security_variables(environment)), remarks)
     unknown_image = unknown_image_refusals(found, environment)
     translate_old_settings(found, environment, read_secret)
     first_topics = take_first_topics(found, environment)
@@ -169,7 +169,7 @@ def _complete(found: dict[str, str], environment: Mapping[str, str], hostname: s
     return roles
 
 
-def _named(environment: Mapping[str, str], remarks: list[str]) -> dict[str, str]:
+def named_settings(environment: Mapping[str, str], remarks: list[str]) -> dict[str, str]:
     """The settings among the variables, by their names in a configuration file. An empty variable sets nothing."""
     given = {name: value for name, value in environment.items() if value.strip() or name.endswith(_MEANT_EMPTY)}
     given = {name: value for name, value in given.items() if name.startswith(_PREFIX)}

@@ -3,8 +3,8 @@
     <folder>/controller-1/{node.properties, log.txt, data/}     one folder per node, for a cluster in a temporary
     <folder>/broker-1/{node.properties, log.txt, data/}         folder as well as for that of `klamm up`
 
-The numbers of brokers and of controllers start at 1. In combined mode, a broker and a controller with the same number
-are one process:
+The numbers of brokers and of controllers start at 1 by default. In combined mode, a broker and a controller with the
+same number are one process:
 
     <folder>/node-1/{node.properties, log.txt, data/, metadata/}
 
@@ -18,7 +18,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Literal, Self
 
@@ -120,6 +120,7 @@ class ClusterLayout:
     is_secure: bool = False  # clients need TLS and a login (security_files.py)
     is_testing: bool = False  # the brokers take faults and commands from a control server
     registries: tuple[NodeSpec, ...] = ()  # the instances of the schema registry, which are not among `nodes`
+    cluster_config: Mapping[str, str] = field(default_factory=dict)  # what `klamm up` sets in the running cluster
 
     @property
     def members(self) -> tuple[NodeSpec, ...]:
@@ -256,7 +257,7 @@ class ClusterLayout:
             config["listeners"] = f"GRPC://{node.address}{kafka}"
             config["log.dirs"] = str(node.data_folder)
             if self.racks:
-                config["broker.rack"] = self.racks[(node.node_id - 1) % len(self.racks)]
+                config["broker.rack"] = self.racks[(node.node_id - self.brokers[0].node_id) % len(self.racks)]
             # The default is the number of registered brokers at the first use, which could be one at the first start.
             for state_topic in ("offsets.topic", "transaction.state.log"):
                 config[f"{state_topic}.replication.factor"] = str(min(3, len(self.brokers)))
@@ -346,17 +347,21 @@ def lay_out(
     network: NodeNetwork = TCP,
     secure: bool = False,
     testing: bool = False,
+    first_broker_id: int = 1,
 ) -> ClusterLayout:
     """Returns a layout with one node per port. There must be a Kafka port for each broker, or none at all.
 
-    `http_ports` has one for each process, those with a broker first, or is empty.
+    `http_ports` has one for each process, those with a broker first, or is empty. In combined mode, the ids of
+    the controllers start at `first_broker_id` too.
     """
     check_folder(folder)
     check_broker_config(broker_config)
     shared = min(len(controller_ports), len(broker_ports)) if combined else 0
 
-    def folder_of(role: Role, node_id: int) -> Path:
-        return folder / f"{COMBINED if node_id <= shared else role}-{node_id}"
+    first_controller_id = first_broker_id if combined else 1
+
+    def folder_of(role: Role, index: int, first_id: int) -> Path:
+        return folder / f"{COMBINED if index < shared else role}-{first_id + index}"
 
     def http_port(process: int) -> int | None:
         return http_ports[process] if http_ports else None
@@ -364,28 +369,28 @@ def lay_out(
     controllers = tuple(
         NodeSpec(
             CONTROLLER,
-            node_id,
+            first_controller_id + index,
             host,
             port,
-            folder_of(CONTROLLER, node_id),
-            is_combined=node_id <= shared,
-            http_port=http_port(node_id - 1 if node_id <= shared else len(broker_ports) + node_id - shared - 1),
+            folder_of(CONTROLLER, index, first_controller_id),
+            is_combined=index < shared,
+            http_port=http_port(index if index < shared else len(broker_ports) + index - shared),
         )
-        for node_id, port in enumerate(controller_ports, start=1)
+        for index, port in enumerate(controller_ports)
     )
     kafka: Sequence[int | None] = kafka_ports or [None] * len(broker_ports)
     brokers = tuple(
         NodeSpec(
             BROKER,
-            node_id,
+            first_broker_id + index,
             host,
             port,
-            folder_of(BROKER, node_id),
+            folder_of(BROKER, index, first_broker_id),
             kafka_port,
-            node_id <= shared,
-            http_port(node_id - 1),
+            index < shared,
+            http_port(index),
         )
-        for node_id, (port, kafka_port) in enumerate(zip(broker_ports, kafka, strict=True), start=1)
+        for index, (port, kafka_port) in enumerate(zip(broker_ports, kafka, strict=True))
     )
     nodes = controllers + brokers
     return ClusterLayout(

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
+from . import reaper as reaper_script
 from .errors import NodeStartError
 from .launcher import ChildProcess, SharedLauncher
 from .layout import REGISTRY, NodeSpec
@@ -185,6 +186,18 @@ def await_ready(nodes: Sequence[NodeProcess], *, timeout_s: float, on_progress: 
                 if any(line.startswith(READY_PREFIX) for line in lines):
                     selector.unregister(key.fileobj)
                     node.popen.stdout.close()  # a node prints nothing else on stdout; its log goes to stderr
+
+
+def start_reaper(token: str, folders: Sequence[Path]) -> subprocess.Popen[bytes]:
+    """Starts a reaper for this process. It will kill the processes that have the token, and remove the folders."""
+    return subprocess.Popen(
+        [*reaper_script.PYTHON, reaper_script.__file__, str(os.getpid()), token, *folders],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        cwd="/",
+        start_new_session=True,
+    )
 
 
 def dismiss_reaper(reaper: subprocess.Popen[bytes]) -> int:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Final
 
 from .errors import WaitTimeoutError
 from .layout import ClusterLayout, NodeSpec
-from .polling import poll
+from .polling import monotonic, poll
+from .waiting import WAIT_SECONDS_MAX
 
 if TYPE_CHECKING:
     from .cluster_observer import ClusterObserver
@@ -40,6 +41,16 @@ def await_unfenced(spec: NodeSpec, observer: ClusterObserver, *, deadline: float
     _wait(
         lambda: spec.node_id in _unfenced(spec, observer), deadline, f"{spec.name} to be unfenced; see {spec.log_path}"
     )
+
+
+def apply_cluster_settings(settings: Mapping[str, str], login: Mapping[str, Any], observer: ClusterObserver) -> None:
+    """Sets defaults for all brokers, and waits until they have them. :raises KafkaError: a value is not valid"""
+    from ...client import Admin, ConfigResource, ConfigResourceType
+    from ...faults.seen_request import KIT_CLIENT_PREFIX
+
+    with Admin(**login, client_id=KIT_CLIENT_PREFIX) as admin:
+        admin.alter_configs([ConfigResource(ConfigResourceType.BROKER, "", settings)])
+    await_metadata(observer, deadline=monotonic() + WAIT_SECONDS_MAX)
 
 
 def await_metadata(observer: ClusterObserver, *, deadline: float) -> None:

@@ -19,7 +19,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -27,6 +27,7 @@ from ...client.operations.status.cluster_status import ClusterStatus
 from ...proto.operating_system import can_run_servers, lock_file
 from . import control_process
 from .cluster_processes import ClusterProcesses
+from .cluster_users import ClusterUsers
 from .errors import ClusterStateError, NodeStateError, PortInUseError, check_operating_system
 from .folder_trust import check_owner, folder_id, links_out_of
 from .git_ignore import ignore_in_git
@@ -45,8 +46,10 @@ from .layout import (
 from .local_status import local_status
 from .node_process import LOG_DIR_LOST, Command, NodeProcess, OnProgress, ProcessIdentity, ProcessState, node_command
 from .ports import PortReservation
-from .quorum_formation import load_or_draw_quorum_id, write_atomically
-from .readiness import await_cluster, await_unfenced
+from .quorum_formation import is_formed, load_or_draw_quorum_id, write_atomically
+from .readiness import apply_cluster_settings, await_cluster, await_unfenced
+from .security_files import ADMIN
+from .settings import SortedSettings
 
 STATE_VERSION: Final = 2
 LOCK_FILE: Final = "lock"
@@ -66,7 +69,7 @@ STOP_SECONDS_MAX: Final = 45.0  # more than controlled.shutdown.timeout.ms, so t
 
 @dataclass(frozen=True, slots=True)
 class ClusterPlan:
-    """The size and the ports of a new cluster."""
+    """The size, the ports and the settings of a new cluster."""
 
     brokers: int = 3
     controllers: int = 3
@@ -79,6 +82,9 @@ class ClusterPlan:
     secure: bool = False  # clients need TLS and a login
     testing: bool = False  # the brokers take faults from a control process
     registry_port: int | None = None  # None: no schema registry
+    first_broker_id: int = 1
+    settings: SortedSettings = field(default_factory=lambda: SortedSettings({}, {}, {}))
+    reserved_ports: Sequence[int] = ()  # if there are any, the nodes take these in place of the ports above
 
     @property
     def broker_ports(self) -> range:
@@ -102,19 +108,28 @@ class ClusterPlan:
 
     def lay_out(self, folder: Path) -> ClusterLayout:
         """Returns the layout of the cluster in this folder."""
-        return lay_out(
+        reserved = iter(self.reserved_ports)
+
+        def chosen(usual: Sequence[int]) -> list[int]:
+            return [next(reserved, port) for port in usual]
+
+        layout = lay_out(
             folder,
             host=self.host,
-            controller_ports=self.controller_ports,
-            broker_ports=self.broker_ports,
-            kafka_ports=self.kafka_ports,
-            http_ports=_free_ports(self.host, self.process_count, FIRST_HTTP_PORT, self.first_http_port),
+            controller_ports=chosen(self.controller_ports),
+            broker_ports=chosen(self.broker_ports),
+            kafka_ports=chosen(self.kafka_ports),
+            http_ports=chosen(_free_ports(self.host, self.process_count, FIRST_HTTP_PORT, self.first_http_port)),
+            broker_config=self.settings.brokers,
+            controller_config=self.settings.controllers,
+            first_broker_id=self.first_broker_id,
             quorum_id=load_or_draw_quorum_id(folder),
             combined=self.combined,
             network=local_network(folder),
             secure=self.secure,
             testing=self.testing,
         ).with_registries(() if self.registry_port is None else (self.registry_port,))
+        return replace(layout, cluster_config=self.settings.cluster)
 
 
 class StandingCluster:
@@ -174,7 +189,9 @@ class StandingCluster:
                 network=local_network(folder),
                 secure=state["secure"],
                 testing=state["testing"],
+                first_broker_id=state["first_broker_id"],
             ).with_registries(state["registry_ports"])
+            layout = replace(layout, cluster_config=state["cluster_config"])
             identities = recorded_processes(state, folder)
         except FileNotFoundError as error:
             raise no_cluster(folder) from error
@@ -196,11 +213,16 @@ class StandingCluster:
 
         :raises PortInUseError: another program uses a port; nothing was started
         :raises NodeStartError: a node did not get ready; all nodes were stopped
+        :raises KafkaError: the value of a setting is not valid; all nodes were stopped
         """
+        is_first_start = not is_formed(self.layout.folder)
         try:
             self._start_nodes(self.layout.members, timeout_s=timeout_s, on_progress=on_progress)
             with self._observer() as observer:
                 await_cluster(self.layout, observer, deadline=time.monotonic() + timeout_s)
+                if is_first_start and self.layout.cluster_config:
+                    login = ClusterUsers(self.layout, lambda: observer).settings("klamm", ADMIN, "SCRAM-SHA-512")
+                    apply_cluster_settings(self.layout.cluster_config, login, observer)
         except BaseException:
             self.processes.kill_all()
             control_process.stop(self.layout)
@@ -295,6 +317,8 @@ class StandingCluster:
             "registry_ports": [spec.port for spec in self.layout.registries],
             "broker_config": dict(self.layout.broker_config),
             "controller_config": dict(self.layout.controller_config),
+            "cluster_config": dict(self.layout.cluster_config),
+            "first_broker_id": self.layout.brokers[0].node_id,
             "combined": self.layout.is_combined,
             "secure": self.layout.is_secure,
             "testing": self.layout.is_testing,

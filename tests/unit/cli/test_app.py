@@ -444,3 +444,21 @@ def test_the_recommended_command_readmits_a_damaged_controller(klamm: Klamm) -> 
     done = klamm("controller", "readmit", "1", "--set-aside")
     assert done.code == 0, done.errors
     assert len(list(data.glob("set-aside-*"))) == 1
+
+
+def test_reset_refuses_a_cluster_that_is_not_for_tests(klamm: Klamm) -> None:
+    StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    done = klamm("reset")
+    assert done.code == 1 and "without --testing" in done.errors
+
+
+def test_run_starts_no_cluster_for_a_missing_program_or_a_port_in_use(klamm: Klamm, taken_port: int) -> None:
+    assert klamm("run", "--", "no-such-program").code == 127
+    done = klamm("run", "--kafka-port", str(taken_port), "--", "true")
+    assert done.code == 1 and "is in use" in done.errors
+
+
+@pytest.mark.parametrize(("combined", "controller"), [(False, "controller-1"), (True, "controller-0")])
+def test_a_cluster_remembers_its_first_broker_id(tmp_path: Path, combined: bool, controller: str) -> None:
+    StandingCluster.create(tmp_path, ClusterPlan(2, 1, combined=combined, first_broker_id=0))
+    assert [node.name for node in StandingCluster.load(tmp_path).layout.nodes] == [controller, "broker-0", "broker-1"]
