@@ -210,7 +210,8 @@ class ClusterClient:
         self, address: BrokerAddress, request: MetadataRequest
     ) -> tuple[BrokerAddress, MetadataResponse]:
         # A client's first request also waits for a connection and a login, and not every caller repeats it.
-        timeout_ms = _METADATA_TIMEOUT_MS if self.cache.brokers else 2 * self.channels.setup_timeout_ms
+        first_ms = 2 * min(self.channels.setup_timeout_ms, self._config.request_timeout_ms)
+        timeout_ms = _METADATA_TIMEOUT_MS if self.cache.brokers else max(first_ms, _METADATA_TIMEOUT_MS)
         return address, await self.attempt(address, "GetMetadata", request, timeout_ms)
 
     async def attempt(
