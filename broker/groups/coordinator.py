@@ -439,8 +439,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         """A group that has only settings is deleted too, so a retry completes a deletion that was interrupted."""
         shard = self._shard(group_id)
         error = shard if isinstance(shard, ErrorCode) else await self.share_offsets.delete_group(shard, group_id)
-        if error not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND) or not self._image.group_overrides(group_id):
+        settings = self._image.group_overrides(group_id)
+        if error not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND) or not settings:
             return error
+        logger.info("group_settings_deleted group=%r settings=%r", group_id, dict(settings))
         command = Command()
         resources = command.incremental_alter_configs.resources
         resources.add(resource_type=CONFIG_RESOURCE_GROUP, resource_name=group_id, replace=True)
