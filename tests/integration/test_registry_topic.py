@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 from campaigns.registry.workload import Instance
@@ -76,6 +77,26 @@ def test_a_wrong_topic_is_refused(cluster: LocalCluster, topic: NewTopic, reason
         producer.send(topic.name, b"value", b"key").get()
     with pytest.raises(UnusableTopicError, match=reason):
         start_and_stop(cluster, topic.name)
+
+
+def test_the_documented_rights_suffice_unless_the_topic_must_be_changed() -> None:
+    async def start(arguments: dict[str, Any], topic: str) -> None:
+        store = Store(ClusterLog(arguments, topic))
+        try:
+            await store.start()
+        finally:
+            await store.close()
+
+    with LocalCluster(1, 1, combined=True, secure=True) as secure:
+        for topic in ("new", "unflushed"):
+            secure.allow("app", "create", "read", "write", "describe_configs", topic=topic)
+        arguments = secure.client_settings("klamm")
+        for _ in range(2):  # the second time, the topic exists
+            asyncio.run(start(arguments, "new"))
+        with Admin(**secure.client_settings("klamm", "admin")) as admin:
+            admin.create_topics([NewTopic("unflushed", topic_configs={"cleanup.policy": "compact"})])
+        with pytest.raises(UnusableTopicError, match=r"flush\.messages=1"):
+            asyncio.run(start(arguments, "unflushed"))
 
 
 def test_nothing_is_written_to_a_topic_that_was_created_again(cluster: LocalCluster) -> None:
