@@ -75,7 +75,10 @@ class GrpcPorts:
     def _guards(self, components: BrokerComponents) -> list[grpc.aio.ServerInterceptor]:
         memory = components.service.memory
         # The first decides anew for each call. The others remember the handlers behind them.
-        guards: list[grpc.aio.ServerInterceptor] = [CutOffGuard(components.cut_off.is_cut_off), MemoryGuard(memory)]
+        guards: list[grpc.aio.ServerInterceptor] = [
+            CutOffGuard(components.cut_off.refuses_clients),
+            MemoryGuard(memory),
+        ]
         if components.logins.asks:
             from .rpc.login_guard import LoginGuard
 

@@ -219,7 +219,7 @@ class BrokerServer:
             await self._faults.start(components, self._clock)
         await self._grpc.start()
         if self._kafka is not None:
-            self._kafka.limits.is_cut_off = components.cut_off.is_cut_off
+            self._kafka.limits.is_cut_off = components.cut_off.refuses_clients
             self._kafka.limits.all_places.append(components.connections.places)
             await self._kafka.serve(components.kafka_context)
         self._watching += (
@@ -238,10 +238,10 @@ class BrokerServer:
         components.stall_watch.start()
         components.lifecycle.ready_to_unfence()
 
-    def _cut_off_changed(self, is_cut_off: bool) -> None:
+    def _cut_off_changed(self) -> None:
         """Closing the connections also ends what waits on them, such as fetches, joins and streams of jobs."""
-        self._grpc.health.set_serving(not is_cut_off)
-        if is_cut_off:
+        self._grpc.health.set_serving(not self.components.cut_off.is_cut_off())
+        if self.components.cut_off.refuses_clients():
             self.components.connections.expel_all(CUT_OFF)
             for connection in () if self._kafka is None else tuple(self._kafka.limits.connections):
                 connection.abort(CUT_OFF)

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from ..cluster.clock import Clock
+from ..cluster.crash_probe import refuses_connections
 from ..cluster.features import METADATA_VERSION
 from ..cluster.image import MetadataImage
 from ..cluster.problems import Problems
@@ -29,7 +30,6 @@ from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork, SocketDirectoryError
 from .active_controller import ActiveController
 from .config import ControllerConfig
-from .crash_probe import refuses_connections
 from .elections.unclean_recovery import UncleanRecovery
 from .first_start import ask, check_is_new
 from .first_users import encode_users, read_users

@@ -5,26 +5,34 @@ be sent here. If the controllers are down, no leader can be replaced, so each br
 which of the two it is:
 
     one of them hears an active controller   this broker is cut off from the controllers
-    fewer than half of them answer           it is cut off from everybody, or too few are left to acknowledge much
+    fewer than half of them answer           it is alone: cut off from everybody, or their machines are down
     otherwise                                the controllers are down, or elect one of them
 
-CockroachDB's readiness has the second rule, too. A broker that is the only one stays ready.
+CockroachDB's readiness has the second rule, too. A broker that is the only one stays ready. A machine that refuses the
+connection has answered: its broker is dead, and leads nothing.
 
 A broker that is cut off closes the connections of its clients and refuses new ones, so that they treat it like one that
 is down. An error code would not be enough: they would ask the same broker for metadata, and be sent back to it.
+
+A broker that is alone cannot tell whether it is the last one, with the last copy of its records. So it serves clients
+again after `ALONE_S`. By then, those that reach other brokers have left.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import random
 from collections.abc import Callable
+from contextlib import suppress
+from enum import Enum, auto
 from typing import Any, Final
 
 import grpc
 import grpc.aio
 
+from ...cluster.crash_probe import refuses_connections
 from ...cluster.image import Endpoint, MetadataImage
 from ...proto.identifiers import BrokerId
 from ...proto.replication_pb2 import HighWatermarksRequest
@@ -38,10 +46,19 @@ logger = logging.getLogger(__name__)
 SILENT_S_MAX: Final = 10.0
 """Longer than an election of the active controller. A longer session timeout takes its place."""
 LOOK_S: Final = 2.0
+ALONE_S: Final = 300.0
 RESPONSE_S_MAX: Final = 2.0
 ASKED_MAX: Final = 9
 CUT_OFF: Final = "this broker is cut off from the cluster"
 _NO_RESPONSE: Final = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+
+
+class Contact(Enum):
+    """What the responses of the other brokers show."""
+
+    IN_TOUCH = auto()
+    ALONE = auto()
+    LEFT_OUT = auto()  # the cluster goes on without this broker
 
 
 class CutOffWatch:
@@ -62,38 +79,58 @@ class CutOffWatch:
         self._image = image
         self._network = network
         self._was_cut_off = False  # at the last look
+        self._alone_since_s = math.inf
+        self._may_be_last = False
 
     def is_cut_off(self) -> bool:
-        """True while clients must be refused. That ends with the first response of an active controller."""
+        """True while the broker is not ready. That ends with the first response of an active controller."""
         return self._was_cut_off and self._is_silent()
+
+    def refuses_clients(self) -> bool:
+        """True while it is cut off, unless it has been alone for long."""
+        return self.is_cut_off() and not self._may_be_last
 
     def _is_silent(self) -> bool:
         return self._silent_s() > max(SILENT_S_MAX, self._session_timeout_ms() / 1000)
 
-    async def run(self, on_change: Callable[[bool], None]) -> None:
-        """Looks again and again, until it is cancelled. `on_change` is told whether the broker is cut off now."""
+    async def run(self, on_change: Callable[[], None]) -> None:
+        """Looks again and again, until it is cancelled. `on_change` is called when one of the two answers changes."""
         seemed_cut_off = False
         while True:
-            seems_cut_off = self._is_silent() and await self._ask_others() and self._is_silent()
+            contact = await self._ask_others() if self._is_silent() else Contact.IN_TOUCH
+            seems_cut_off = contact is not Contact.IN_TOUCH and self._is_silent()
             # It takes two looks, because controllers that come back are found by one broker after the other.
             is_cut_off, seemed_cut_off = seems_cut_off and seemed_cut_off, seems_cut_off
-            if is_cut_off != self._was_cut_off:
-                logger.warning("broker_cut_off broker=%d now=%s", self._broker_id, is_cut_off)
-                self._was_cut_off = is_cut_off
-                on_change(is_cut_off)
+            now_s = asyncio.get_running_loop().time()
+            self._alone_since_s = min(self._alone_since_s, now_s) if contact is Contact.ALONE else math.inf
+            may_be_last = now_s - self._alone_since_s >= ALONE_S
+            if (is_cut_off, may_be_last) != (self._was_cut_off, self._may_be_last):
+                self._was_cut_off, self._may_be_last = is_cut_off, may_be_last
+                message = "broker_cut_off broker=%d now=%s refuses_clients=%s"
+                logger.warning(message, self._broker_id, is_cut_off, self.refuses_clients())
+                on_change()
             await asyncio.sleep(LOOK_S)
 
-    async def _ask_others(self) -> bool:
+    async def _ask_others(self) -> Contact:
         others = [
             broker.endpoint_for_brokers
             for broker_id, broker in self._image().brokers.items()
             if broker_id != self._broker_id and broker.active and broker.endpoint_for_brokers is not None
         ]
         asked = random.sample(others, min(len(others), ASKED_MAX))
+        responses = [each for each in await asyncio.gather(*map(self._ask, asked)) if each is not None]
+        if any(responses):
+            return Contact.LEFT_OUT
+        return Contact.ALONE if 2 * len(responses) < len(asked) else Contact.IN_TOUCH
+
+    async def _ask(self, other: Endpoint) -> bool | None:
+        """Like `probe_broker`, but False for a broker that is known to be dead."""
         timeout_s = self._network.setup_timeout_ms / 1000 + RESPONSE_S_MAX  # a slow broker must not count as absent
-        probes = (probe_broker(other, self._network, timeout_s) for other in asked)
-        responses = [each for each in await asyncio.gather(*probes) if each is not None]
-        return any(responses) or 2 * len(responses) < len(asked)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                response = await probe_broker(other, self._network, timeout_s)
+                return False if response is None and await refuses_connections(self._network, other) else response
+        return None
 
 
 async def probe_repeatedly(other: Endpoint, network: NodeNetwork, timeouts: GrowingTimeouts) -> bool | None:

@@ -59,7 +59,6 @@ def _isr(cluster: LocalCluster) -> set[int]:
     return set() if partition is None else set(partition.isr)
 
 
-@pytest.mark.full
 def test_a_broker_that_knows_it_is_cut_off_sends_its_clients_away(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("parcels", 1, 3)])

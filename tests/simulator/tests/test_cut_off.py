@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
+from klamm.broker.membership import cut_off
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from simulator.worlds.cluster import ClusterWorld, Node, simulate
 
@@ -52,3 +54,43 @@ def test_a_kafka_consumer_leaves_a_leader_that_is_cut_off() -> None:
 
 def test_brokers_go_on_serving_without_controllers() -> None:
     assert not read_across_a_cut(of_controllers=True)
+
+
+@pytest.mark.parametrize("machines_answer", [True, False])
+def test_the_last_broker_can_be_read(machines_answer: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the other machines are silent, it seems to be cut off, and first gives its clients time to leave."""
+    monkeypatch.setattr(cut_off, "ALONE_S", 40.0)
+
+    async def client(world: ClusterWorld) -> None:
+        async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
+            await admin.create_topics([NewTopic("t", replica_assignments={0: [1, 2, 3]})])
+        async with AsyncProducer(bootstrap_servers=world.bootstrap_servers) as producer:
+            await producer.send_and_wait("t", b"last")
+        last = world.brokers[1]
+        assert last.server is not None
+        for other in (node for node in world.nodes if node is not last):
+            if not machines_answer:
+                world.network.cut(last.host, other.host)
+                world.network.cut(other.host, last.host)
+            other.kill()
+        await asyncio.sleep(25)
+        assert last.server.components.cut_off.is_cut_off() is not machines_answer
+        if not machines_answer:
+            await asyncio.sleep(cut_off.ALONE_S)
+            assert last.server.not_ready() is not None
+        servers = world.kafka_bootstrap_servers.split(",")[0]
+        async with AIOKafkaConsumer(bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
+            consumer.assign([TopicPartition("t", 0)])
+            assert (await consumer.getone()).value == b"last"
+        async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
+            assert "t" in await admin.list_topics()
+
+    async def main(world: ClusterWorld) -> None:
+        world.start()
+        await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")
+        await asyncio.sleep(1)
+        task = world.client("client", 1).run(lambda: world.loop.create_task(client(world)))
+        await world.until(task.done, "the client ends", 200)
+        task.result()
+
+    simulate(1, main)

@@ -1,16 +1,15 @@
-"""Finds out whether a broker whose stream has broken is dead, or has only lost its connection.
+"""Finds out whether a broker that does not respond is dead, or only cannot be reached.
 
 The kernel refuses connections to the port of a process that has ended. Anything else proves nothing: a machine that is
-off or cut off does not answer at all. Then the broker gets its grace (sessions.py). A wrong answer, for example from a
-firewall, costs that grace. No acked record depends on when a broker is fenced.
+off or cut off does not answer at all. A firewall can give a wrong answer, so no acknowledged record depends on it.
 """
 
 from __future__ import annotations
 
 import asyncio
 
-from ..cluster.broker import Endpoint
 from ..transport.node_network import NodeNetwork
+from .broker import Endpoint
 
 
 async def refuses_connections(network: NodeNetwork, endpoint: Endpoint) -> bool:

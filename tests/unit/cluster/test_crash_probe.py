@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from klamm.cluster.broker import Endpoint
-from klamm.controller.crash_probe import refuses_connections
+from klamm.cluster.crash_probe import refuses_connections
 from klamm.transport.node_network import TCP, NodeNetwork
 
 
