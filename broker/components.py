@@ -159,6 +159,7 @@ class BrokerComponents:
                 replica_lag_time_max_ms=config.replica_lag_time_max_ms,
                 topic_defaults=config.topic_defaults,
                 validates_records=config.validates_records,
+                timeout_factor=config.network.timeout_factor,
                 high_watermark_delay_ms=PROMPT_DELAY_MS if config.rack_aware_fetch else HIGH_WATERMARK_DELAY_MS,
             ),
             on_fatal=self._fail,
@@ -211,7 +212,9 @@ class BrokerComponents:
 
     def _build_coordinators(self) -> None:
         config, commands = self._config, self._commands
-        self._producer_ids = ProducerIds(config.node_id, lambda: self.lifecycle.broker_epoch, self._controller)
+        self._producer_ids = ProducerIds(
+            config.node_id, lambda: self.lifecycle.broker_epoch, self._controller, config.network.timeout_factor
+        )
         self.forwarder = Forwarder(
             config.node_id,
             self.image,
@@ -268,7 +271,14 @@ class BrokerComponents:
         memory = GrpcMemory(self.replica_manager.large_responses)
         connections = ConnectionWatch(config.grpc_limits, memory, has_logins=config.grpc_security.sasl is not None)
         self.connections = connections
-        self.logins = GrpcLogins(config.grpc_security, self.image, self._clock, commands.submit, connections.logged_in)
+        self.logins = GrpcLogins(
+            config.grpc_security,
+            self.image,
+            self._clock,
+            commands.submit,
+            connections.logged_in,
+            config.grpc_limits.login_seconds_max,
+        )
         authorizer = self._authorizer
         self.metadata.add_listener(authorizer.metadata_applied)
         quotas = ClientQuotas(self.image, self._clock)
@@ -364,4 +374,5 @@ class BrokerComponents:
             self._on_replicas(len(self._log_dirs.logs))
 
     async def _submit(self, command: Command) -> CommandResponse:
-        return await self._controller.submit(command, timeout_ms=COMMAND_TIMEOUT_MS)
+        timeout_ms = int(COMMAND_TIMEOUT_MS * self._config.network.timeout_factor)
+        return await self._controller.submit(command, timeout_ms=timeout_ms)

@@ -360,11 +360,12 @@ class BrokerConfig:
         errors.check()
         network, listeners = connections
         login = {"login_seconds_max": 2 * network.setup_timeout_ms / 1000}
+        kafka = {**login, "timeout_factor": network.timeout_factor}
         grpc, nodes = listeners.pop(GRPC_LISTENER), listeners.pop(NODES_LISTENER, None)
         config = build(
             cls,
             values,
-            kafka=build(KafkaConfig, values, listeners=tuple(listeners.values()), **login) if listeners else None,
+            kafka=build(KafkaConfig, values, listeners=tuple(listeners.values()), **kafka) if listeners else None,
             groups=groups,
             transactions=transactions,
             network=network,

@@ -150,6 +150,7 @@ class KafkaConfig:
     )
     unauthenticated_per_ip_max: int = same_setting(GrpcLimits, "unauthenticated_per_ip_max")
     login_seconds_max: float = _LOGIN_SECONDS_MAX
+    timeout_factor: float = 1.0  # see NodeNetwork
 
 
 _LIMITS_OF_ONE_LISTENER: Final = ("connection_rate_max", "connections_max")

@@ -56,6 +56,11 @@ class NodeNetwork:
     setup_timeout_ms: int = SETUP_TIMEOUT_MS
 
     @property
+    def timeout_factor(self) -> float:
+        """Multiplies the limits that a single request cannot let grow. It is 1 unless the setup timeout was raised."""
+        return max(1.0, self.setup_timeout_ms / SETUP_TIMEOUT_MS)
+
+    @property
     def is_closed(self) -> bool:
         """True if only nodes can reach what is served to nodes, by sockets or by certificates that name them."""
         return self.socket_dir is not None or self.certificates is not None

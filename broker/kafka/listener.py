@@ -90,7 +90,14 @@ class KafkaListener:
             return acceptor
         from .tls_acceptor import TlsAcceptor
 
-        return TlsAcceptor(bound, lambda: self._tls[config.name].newest(), new_connection, self.limits, self.handshakes)
+        return TlsAcceptor(
+            bound,
+            lambda: self._tls[config.name].newest(),
+            new_connection,
+            self.limits,
+            self.handshakes,
+            self._config.timeout_factor,
+        )
 
     def _connections(self, config: ListenerConfig, broker: BrokerContext) -> Callable[[], Connection]:
         """Makes the connections of one listener."""

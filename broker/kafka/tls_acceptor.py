@@ -47,7 +47,9 @@ class TlsAcceptor:
         new_connection: Callable[[], asyncio.BaseProtocol],
         limits: ConnectionLimits,
         unauthenticated: UnauthenticatedLimits,
+        timeout_factor: float,
     ) -> None:
+        self._timeout_factor = timeout_factor
         self._socket = bound
         self._context = context
         self._new_connection = new_connection
@@ -98,7 +100,7 @@ class TlsAcceptor:
                 self._new_connection,
                 accepted,
                 ssl=self._context(),
-                ssl_handshake_timeout=HANDSHAKE_SECONDS_MAX,
+                ssl_handshake_timeout=HANDSHAKE_SECONDS_MAX * self._timeout_factor,
                 ssl_shutdown_timeout=_GOODBYE_SECONDS_MAX,
             )
         except OSError as error:  # ssl.SSLError, time-outs and broken connections

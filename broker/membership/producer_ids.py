@@ -25,11 +25,16 @@ class ProducerIds:
     """
 
     def __init__(
-        self, broker_id: BrokerId, broker_epoch: Callable[[], BrokerEpoch], controller: ControllerClient
+        self,
+        broker_id: BrokerId,
+        broker_epoch: Callable[[], BrokerEpoch],
+        controller: ControllerClient,
+        timeout_factor: float = 1.0,
     ) -> None:
         self._broker_id = broker_id
         self._broker_epoch = broker_epoch
         self._controller = controller
+        self._timeout_ms = int(_TIMEOUT_MS * timeout_factor)
         self._next = 0
         self._end = 0
         self._lock = asyncio.Lock()  # only one request for a block at a time, however many clients wait
@@ -51,7 +56,7 @@ class ProducerIds:
     async def _take_block(self) -> None:
         request = AllocateProducerIdsCommand(broker_id=self._broker_id, broker_epoch=self._broker_epoch())
         command = Command(request_id=uuid.uuid4().bytes, allocate_producer_ids=request)
-        response = await self._controller.submit(command, timeout_ms=_TIMEOUT_MS)
+        response = await self._controller.submit(command, timeout_ms=self._timeout_ms)
         if response.error_code in _BEING_REGISTERED:
             raise error_for(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, response.error_message)  # clients retry after it
         if response.error_code:

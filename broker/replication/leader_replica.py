@@ -98,6 +98,9 @@ class LeaderHost(Protocol):
     def validates_records(self) -> bool:
         """False if the records of produced batches are only read where that cannot be avoided."""
 
+    @property
+    def timeout_factor(self) -> float: ...
+
     def send_alter_partition(self, leader: LeaderReplica, proposal: IsrProposal) -> None:
         """Proposes this ISR to the controllers until they answer."""
 
@@ -340,7 +343,7 @@ class LeaderReplica:
         timeout_ms = UNDER_MIN_ISR_TIMEOUT_MS if self.state.under_min_isr else CONFIRMATION_TIMEOUT_MS
         try:
             if not future.done():
-                await asyncio.wait((future,), timeout=timeout_ms / 1000)
+                await asyncio.wait((future,), timeout=self._host.timeout_factor * timeout_ms / 1000)
             if future.done():
                 return future.result()
             return self.state.under_min_isr and in_touch()

@@ -78,6 +78,7 @@ class Partitions:
         submit: Submit,
         replica_lag_time_max_ms: int,
         validates_records: bool,
+        timeout_factor: float,
         topic_defaults: Mapping[str, str],
         tick_ms: int,
         high_watermark_delay_ms: int,
@@ -91,6 +92,7 @@ class Partitions:
         self.clock: Final = clock
         self.replica_lag_time_max_ms: Final = replica_lag_time_max_ms
         self.validates_records: Final = validates_records
+        self.timeout_factor: Final = timeout_factor
         self.active_brokers: Final[dict[BrokerId, BrokerEpoch]] = {}
         self.workers: dict[BrokerId, BrokerId] = {}  # of the whole cluster, with the broker that has started each
         self.by_key: Final[dict[PartitionKey, Partition]] = {}

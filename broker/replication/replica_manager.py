@@ -42,6 +42,7 @@ class ReplicaConfig:
     topic_defaults: Mapping[str, str] = field(default_factory=dict)  # from the broker's file, with its names for them
     tick_ms: int = 500
     validates_records: bool = True
+    timeout_factor: float = 1.0  # see NodeNetwork
     high_watermark_delay_ms: int = HIGH_WATERMARK_DELAY_MS  # until followers hear of it without new records
 
 
@@ -83,6 +84,7 @@ class ReplicaManager:
             submit=submit,
             replica_lag_time_max_ms=config.replica_lag_time_max_ms,
             validates_records=config.validates_records,
+            timeout_factor=config.timeout_factor,
             topic_defaults=config.topic_defaults,
             tick_ms=config.tick_ms,
             high_watermark_delay_ms=config.high_watermark_delay_ms,

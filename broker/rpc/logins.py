@@ -70,11 +70,13 @@ class GrpcLogins:
         clock: Clock,
         submit: Submit,
         on_login: Callable[[str], None] = lambda _: None,
+        seconds_max: float = LOGIN_SECONDS_MAX,
     ) -> None:
         """`submit` carries out commands of the broker itself. `on_login` is called with gRPC's name of the peer, for
         each call with a valid token.
         """
         self._on_login = on_login
+        self._seconds_max = seconds_max
         self.counts: Final = LoginCounts()
         self.security: Final = security
         self._image = image
@@ -139,7 +141,7 @@ class GrpcLogins:
             async with asyncio.timeout_at(begun.ends_s):
                 return await self._take(begun, message.auth_bytes, settings, context)
         except TimeoutError:
-            await abort(context, ErrorCode.REQUEST_TIMED_OUT, f"the login has taken more than {LOGIN_SECONDS_MAX:g} s")
+            await abort(context, ErrorCode.REQUEST_TIMED_OUT, f"the login has taken more than {self._seconds_max:g} s")
         except LoginPostponedError as error:
             await end_call(context, grpc.StatusCode.UNAVAILABLE, f"{error}; try again")
         except LoginError as error:
@@ -169,7 +171,7 @@ class GrpcLogins:
         if message.mechanism not in settings.mechanisms:
             advice = f"use one of {', '.join(settings.mechanisms)}"
             await abort(context, ErrorCode.UNSUPPORTED_SASL_MECHANISM, advice)
-        return _Begun(message.mechanism, self._mechanisms.begin(message.mechanism), now_s + LOGIN_SECONDS_MAX)
+        return _Begun(message.mechanism, self._mechanisms.begin(message.mechanism), now_s + self._seconds_max)
 
     async def _take(
         self, begun: _Begun, auth_bytes: bytes, settings: SaslConfig, context: Context

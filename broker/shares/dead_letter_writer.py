@@ -75,6 +75,7 @@ class DeadLetterWriter:
         clock: Clock,
         on_change: Callable[[], None],
         on_problem: Callable[[Partition], None],
+        timeout_factor: float,
     ) -> None:
         """`on_change` is called after records were archived, and `on_problem` when `problem` has changed."""
         self._partition = partition
@@ -86,6 +87,7 @@ class DeadLetterWriter:
         self._clock = clock
         self._on_change = on_change
         self._on_problem = on_problem
+        self._timeout_ms = int(_TIMEOUT_MS * timeout_factor)
         self._origin = Origin(group_id, partition.topic, partition.topic_id_partition.partition)
         self._too_large: dict[int, int] = {}  # the sizes of copies that were refused, by offset
         self._refused_by: TopicConfig | None = None
@@ -148,7 +150,7 @@ class DeadLetterWriter:
         topic.configs[DEAD_LETTER_ENABLE] = "true"
         command = Command(request_id=uuid.uuid4().bytes, create_topics=CreateTopicsCommand(topics=[topic]))
         command.principal, command.client_host = author  # the controllers check the right to create it
-        response = await self._submit(command, _TIMEOUT_MS)
+        response = await self._submit(command, self._timeout_ms)
         outcome = response if response.error_code else response.create_topics.topics[0]
         if outcome.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
             raise error_for(outcome.error_code, outcome.error_message)
@@ -192,7 +194,7 @@ class DeadLetterWriter:
             topic=self._origin.topic, partition=self._origin.partition, offset=offset, max_records=count
         )
         try:
-            read = await self._forwarder.read(request, _BATCH_BYTES, _TIMEOUT_MS)
+            read = await self._forwarder.read(request, _BATCH_BYTES, self._timeout_ms)
         except InvalidRecordError as error:
             return {offset: str(error)}
         if read.next_offset <= offset:
@@ -225,7 +227,7 @@ class DeadLetterWriter:
         else:  # one large copy: its source may have fitted the same limit only because it was compressed
             batch = await in_thread(lambda: build_batch(builder, compression_number("gzip")))
         try:
-            await self._forwarder.append(target, batch, _TIMEOUT_MS)
+            await self._forwarder.append(target, batch, self._timeout_ms)
         except (MessageSizeTooLargeError, RecordListTooLargeError):
             if len(offsets) > 1 or not self._settings().errors_deadletterqueue_copy_record_enable:
                 raise

@@ -200,10 +200,10 @@ class LeasedState:
             self.drop(ErrorCode.INVALID_RECORD_STATE)
         self._changed()
 
-    def until_stored(self, sequence: int, now_ms: int) -> asyncio.Future[ErrorCode]:
+    def until_stored(self, sequence: int, deadline_ms: int) -> asyncio.Future[ErrorCode]:
         """Done when the change with this sequence is stored, or has failed. REQUEST_TIMED_OUT: that is unknown."""
         future: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
-        self._unstored.append((sequence, now_ms + STORED_TIMEOUT_MS, future))
+        self._unstored.append((sequence, deadline_ms, future))
         return future
 
     @property

@@ -15,7 +15,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from ..replication.purgatory import WaitingFetch
 from .delivery import Acknowledgement, AcknowledgeType
-from .leased_state import LeasedState
+from .leased_state import STORED_TIMEOUT_MS, LeasedState
 from .share_partition import DeliveryRules, Demand
 from .share_reader import ShareReader
 from .stored_state import StateWrite
@@ -172,7 +172,7 @@ class LedPartition:
         self.changed()
         if core.sequence == core.stored_sequence:
             return ErrorCode.NONE
-        return self.state.until_stored(core.sequence, now_ms)
+        return self.state.until_stored(core.sequence, now_ms + int(STORED_TIMEOUT_MS * self._context.timeout_factor))
 
     # --- the state writer ------------------------------------------------------------------------------------
 
@@ -209,6 +209,7 @@ class LedPartition:
                 clock=self._context.clock,
                 on_change=self.changed,
                 on_problem=self._on_problem,
+                timeout_factor=self._context.timeout_factor,
             )
             self._dead_letters = writer, self._context.spawn(writer.write_all())
 

@@ -91,6 +91,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         producer_ids: ProducerIds,
         markers: MarkerSender,
         epoch_max: int = PRODUCER_EPOCH_MAX,
+        timeout_factor: float = 1.0,
     ) -> None:
         """`epoch_max` is the highest epoch of a producer id; tests choose a low one."""
         super().__init__(
@@ -109,7 +110,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             clock=clock,
             timer=self._timer,
             guard=self._guard,
-            append_timeout_ms=_APPEND_TIMEOUT_MS,
+            append_timeout_ms=int(_APPEND_TIMEOUT_MS * timeout_factor),
             read_bytes=config.load_buffer_size,
             transactions=TransactionContext(
                 wall_ms=clock.wall_ms,

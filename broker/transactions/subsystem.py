@@ -40,6 +40,7 @@ class TransactionSubsystem:
         self._clock = clock
         self._image = image
         self._forwarding = service
+        self._network = network
         # The forwarder's streams may be busy with large records, and a marker or a verification must not wait for them.
         self._links = Links(broker_id, image, service, network)
         self._peers = GrpcPeers(self._links)
@@ -74,6 +75,7 @@ class TransactionSubsystem:
             on_fatal=on_fatal,
             producer_ids=producer_ids,
             markers=self._sender,
+            timeout_factor=self._network.timeout_factor,
         )
         self._service = TransactionService(self._forwarding, self.coordinator.verify_partitions, self.writer)
 

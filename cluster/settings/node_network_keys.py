@@ -58,8 +58,9 @@ class NodeNetworkConfig:
         "socket.connection.setup.timeout.ms",
         SETUP_TIMEOUT_MS,
         parse_int(minimum=1_000, maximum=600_000),
-        "How long opening a connection may take, including its TLS handshake. The limits for pings and logins follow "
-        "it. It must be more than four round trips ([slow networks](../operations/index.md#slow-networks)).",
+        "How long opening a connection may take, including its TLS handshake. The limits for pings, logins and waiting "
+        "for replicas follow it. It must be more than four round trips "
+        "([slow networks](../operations/index.md#slow-networks)).",
     )
 
 

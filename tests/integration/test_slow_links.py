@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import Awaitable, Callable
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
 from harness.every_commit import commit_one_of_each_kind
+from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine import node_sockets
 
-pytestmark = [pytest.mark.integration, pytest.mark.full]
+pytestmark = pytest.mark.integration
 
 _SETUP_ROUND_TRIPS = 2
 """What TCP and TLS would take before the first byte of gRPC."""
@@ -40,17 +42,19 @@ async def relay(target: Path, round_trip_s: float, reader: asyncio.StreamReader,
     try:
         await asyncio.sleep(_SETUP_ROUND_TRIPS * round_trip_s)
         far_reader, far_writer = await asyncio.open_unix_connection(target)
-        await asyncio.gather(carry(reader, far_writer, round_trip_s / 2), carry(far_reader, writer, round_trip_s / 2))
+        with closing(far_writer):
+            delay_s = round_trip_s / 2
+            await asyncio.gather(carry(reader, far_writer, delay_s), carry(far_reader, writer, delay_s))
     except (OSError, asyncio.CancelledError):
         pass  # the node does not listen yet, or the test ends
     finally:
         writer.close()
 
 
-@pytest.mark.parametrize(("round_trip_s", "settings"), [(0.4, {}), (1.2, {"broker.session.timeout.ms": 10_000})])
-def test_a_cluster_with_slow_links_elects_replicates_and_commits(
-    round_trip_s: float, settings: dict[str, int], monkeypatch: pytest.MonkeyPatch
+def run_on_slow_links(
+    cluster: LocalCluster, round_trip_s: float, work: Callable[[str], Awaitable[None]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Starts the cluster, and calls `work` with its bootstrap servers."""
     link, proxies = node_sockets._link, dict[Path, asyncio.Server]()
 
     async def listen(socket: Path) -> None:
@@ -65,14 +69,32 @@ def test_a_cluster_with_slow_links_elects_replicates_and_commits(
 
     async def main() -> None:
         monkeypatch.setattr(node_sockets, "_link", partial(link_to_proxy, asyncio.get_running_loop()))
-        cluster = LocalCluster(brokers=3, controllers=3, combined=True, settings=settings, spare=False)
         try:
             await asyncio.to_thread(cluster.start)
             async with asyncio.timeout(240):
-                await commit_one_of_each_kind(cluster.bootstrap_servers)
+                await work(cluster.bootstrap_servers)
         finally:
             await asyncio.to_thread(cluster.__exit__, None, None, None)
             for proxy in proxies.values():
                 proxy.close()
 
     asyncio.run(main())
+
+
+def test_brokers_find_a_slow_controller_and_replicate(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def write(servers: str) -> None:
+        async with AsyncAdmin(bootstrap_servers=servers) as admin:
+            await admin.create_topics([NewTopic("slow", 1, 2)])
+        async with AsyncProducer(bootstrap_servers=servers) as producer:
+            assert (await producer.send_and_wait("slow", b"record")).offset == 0
+
+    run_on_slow_links(LocalCluster(brokers=2, controllers=1, spare=False), 0.4, write, monkeypatch)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("round_trip_s", "settings"), [(0.4, {}), (1.2, {"broker.session.timeout.ms": 10_000})])
+def test_a_cluster_with_slow_links_elects_replicates_and_commits(
+    round_trip_s: float, settings: dict[str, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = LocalCluster(brokers=3, controllers=3, combined=True, settings=settings, spare=False)
+    run_on_slow_links(cluster, round_trip_s, commit_one_of_each_kind, monkeypatch)

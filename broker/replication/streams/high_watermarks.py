@@ -51,7 +51,7 @@ async def _ask(
     async with replica_channel(str(endpoint), network) as channel:
         stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
         try:
-            response = await stub.HighWatermarks(request, timeout=RESPONSE_SECONDS_MAX)
+            response = await stub.HighWatermarks(request, timeout=RESPONSE_SECONDS_MAX * network.timeout_factor)
         except grpc.aio.AioRpcError as error:
             logger.debug("high_watermarks_unknown leader=%d error=%s", leader, error.code().name)
             return {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from unittest.mock import Mock, patch
 
 import pytest
@@ -44,3 +45,29 @@ def test_rule_32_33_34_and_35_hold_on_slow_links(round_trip_ms: int) -> None:
 def test_rule_33_a_broker_that_never_finds_a_slow_controller_is_noticed() -> None:
     with next(each for each in MUTANTS if each.name == "slow_controller_is_never_found").planted():
         assert run_plan(with_slow_links(draw(1), 400)).error is not None
+
+
+def test_the_wait_for_replicas_follows_the_setting_for_slow_networks() -> None:
+    """The links between the brokers become so slow that one round trip is longer than any default limit."""
+
+    async def main(world: ClusterWorld) -> None:
+        world.broker_properties |= {
+            "socket.connection.setup.timeout.ms": "40000",
+            "offsets.commit.timeout.ms": "40000",
+            "replica.lag.time.max.ms": "120000",
+        }
+        world.start()
+        await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")
+        await asyncio.sleep(1)
+        hosts, delay_s = {broker.host for broker in world.brokers.values()}, world.network.delay_s
+        work = commit_one_of_each_kind(world.bootstrap_servers)
+        task = world.client("client", 1).run(lambda: world.loop.create_task(work))
+        with (
+            patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop)),
+            patch.object(world.network, "delay_s", lambda *ends: 3.0 if hosts.issuperset(ends) else delay_s(*ends)),
+        ):
+            await world.until(task.done, "the client ends", 900)
+        task.result()
+        assert not world.failures
+
+    simulate(1, main)

@@ -60,6 +60,7 @@ class Host:
     clock: Clock = field(default_factory=Clock)
     replica_lag_time_max_ms: int = 10_000
     validates_records: bool = True
+    timeout_factor: float = 1.0
     active_brokers: dict[BrokerId, BrokerEpoch] = field(
         default_factory=lambda: {BrokerId(number): BrokerEpoch(number) for number in (1, 2, 3)}
     )
