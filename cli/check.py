@@ -84,8 +84,8 @@ def check(
         fail("--kill needs a program to kill; name it with --run", code=2)
     with client_errors(), kit:
         _prepare(kit, wanted, templates)
-        runner = _printing(CommandRunner(kit, command, programs or (), timeout))
-        has_failed = _replay(runner, trial) if trial else _explore(runner, _applicable(options, bool(programs)))
+        runner = CommandRunner(kit, command, programs or (), timeout)
+        has_failed = _replay(runner, trial) if trial else _explore(runner, options, bool(programs))
     raise typer.Exit(CHECK_FAILED if has_failed else 0)
 
 
@@ -96,24 +96,17 @@ def _prepare(kit: Kit, topics: list[TopicOptions], variables: dict[str, str]) ->
     kit._declare_topics()
 
 
-def _applicable(options: Options, has_programs: bool) -> Options:
-    """Leaves out the two kinds of faults that may fail a correct test. An exit code cannot tell that from a bug."""
-    unclear = {"bad_record"} if not options.inputs else set()
-    unclear |= set() if has_programs else {"refusal"}
-    return replace(options, families=options.families - (unclear - options.named))
+def _print_run(trial: Trial, run: Run) -> None:
+    print(run_line(trial, run, _spell), file=sys.stderr, flush=True)
 
 
-def _printing(runner: Runner) -> Runner:
-    def run(trial: Trial, patience_s: float | None) -> Run:
-        result = runner(trial, patience_s)
-        print(run_line(trial, result, _spell), file=sys.stderr, flush=True)
-        return result
-
-    return run
-
-
-def _explore(runner: Runner, options: Options) -> bool:
-    exploration = explore(runner, options)
+def _explore(runner: Runner, options: Options, has_programs: bool) -> bool:
+    # These two kinds of faults may fail a correct test, and an exit code cannot tell that from a bug.
+    unclear = {} if options.inputs else {"bad_record": "No bad record was tried: name the input with --input."}
+    unclear |= {} if has_programs else {"refusal": "No write was refused: name the program with --run."}
+    unclear = {family: note for family, note in unclear.items() if family in options.families - options.named}
+    exploration = explore(runner, replace(options, families=options.families.difference(unclear)), _print_run)
+    exploration.notes += tuple(unclear.values())
     lines = summary_lines(exploration, _spell)
     lines[0] = f"{lines[0].capitalize()}."
     if (finding := exploration.finding) is not None:
@@ -128,6 +121,7 @@ def _explore(runner: Runner, options: Options) -> bool:
 
 def _replay(runner: Runner, trial: Trial) -> bool:
     run = runner(trial, None)
+    _print_run(trial, run)
     if run.failure is not None:
         _print_details(run)
         say(headline(run))

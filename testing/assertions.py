@@ -34,6 +34,8 @@ class Assertions:
     """The checks of `Kit`. They read each topic to its present end, and do not wait for the program."""
 
     _client: KitClient
+    _on_surplus: Callable[[DeliveryError], None] | None = None
+    """The explorer takes this error while it tries a bad record, so that the test's later checks still run."""
 
     def assert_exactly_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
         """Asserts that each source has one result, and each result a source. Each side is a topic or a list.
@@ -45,12 +47,12 @@ class Assertions:
         :raises AssertionError: such as "order 7 has 2 invoices"
         """
         __tracebackhide__ = True
-        check_counts(*self._sides(sources, results, None, identities), may_repeat=False)
+        self._check_counts(*self._sides(sources, results, None, identities), may_repeat=False)
 
     def assert_at_least_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
         """Like `assert_exactly_once`, but a source may have several results."""
         __tracebackhide__ = True
-        check_counts(*self._sides(sources, results, None, identities), may_repeat=True)
+        self._check_counts(*self._sides(sources, results, None, identities), may_repeat=True)
 
     def assert_in_order(
         self,
@@ -75,9 +77,20 @@ class Assertions:
             identity = identities.get("result", identities.get("source"))
             check_order(None, _side(self._client, sources, identity, _names(identities)[1], "results", by))
 
+    def _check_counts(self, sources: Side, results: Side, *, may_repeat: bool) -> None:
+        __tracebackhide__ = True
+        try:
+            check_counts(sources, results, may_repeat=may_repeat)
+        except DeliveryError as error:
+            if error.kinds != {"unexpected"} or self._on_surplus is None:
+                raise
+            self._on_surplus(error)
+
     def _sides(self, sources: Items, results: Items, by: Reader | None, given: Identities) -> tuple[Side, Side]:
         __tracebackhide__ = True
         source_name, result_name = _names(given)
+        if self._on_surplus is not None and "result" in given:
+            given = {**given, "result": partial(_identity_or_self, given["result"])}
         return (
             _side(self._client, sources, given.get("source"), source_name, "sources", is_complete=True),
             _side(self._client, results, given.get("result"), result_name, "results", by),
@@ -106,7 +119,7 @@ def _side(
     if isinstance(items, str | Topic | AsyncTopic):
         topic = default = items if isinstance(items, str) else items.name
         if (found := wait_for(lambda: described(client, topic), "a broker")) is None:
-            raise DeliveryError(f"there is no topic {topic!r}", only_lost=True)
+            raise DeliveryError(f"there is no topic {topic!r}", "lost")
         items = Topic(client, topic).records()
         for partition in (TopicPartition(topic, each.partition) for each in found.partitions if is_complete):
             if wait_for(partial(client.bounds, partition), f"the leader of {partition}").log_start_offset:
@@ -122,6 +135,14 @@ def _side(
 def _item(each: Any, identity: Reader, by: Reader | None) -> Item:
     partition, offset = (each.partition, each.offset) if isinstance(each, Record) else (None, None)
     return Item(identity(each), partition, offset, None if by is None else by(each))
+
+
+def _identity_or_self(identity: Reader, each: Any) -> Any:
+    """The result of a bad record may have no identity. It is then unexpected, and the others are still checked."""
+    try:
+        return identity(each)
+    except (LookupError, ValueError, TypeError, AttributeError):
+        return repr(each)
 
 
 def _content(each: Any) -> Any:

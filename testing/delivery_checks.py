@@ -19,12 +19,10 @@ class DeliveryError(AssertionError):
 
     __module__ = "klamm.testing"  # shorter in reports
 
-    def __init__(self, message: str, *, only_lost: bool = False, only_surplus: bool = False) -> None:
+    def __init__(self, message: str, *kinds: str) -> None:
         super().__init__(message)
-        self.only_lost = only_lost
-        """True if results are missing, and none is unexpected."""
-        self.only_surplus = only_surplus
-        """True if there are unexpected results, and none is missing."""
+        self.kinds = frozenset(kinds)
+        """What is wrong with the results: "lost", "doubled", "unexpected" or "unordered"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +89,7 @@ def check_counts(sources: Side, results: Side, *, may_repeat: bool) -> None:
         share = _LINES_MAX // sum(1 for lines in kinds.values() if lines)
         shown = [line for lines in kinds.values() for line in lines[:share]]
         shown.append(f"{sources.plural}: {len(wanted)}, {results.plural}: {len(results.items)}; {totals}")
-        raise DeliveryError("\n".join(shown), only_lost=not doubled and not unexpected, only_surplus=not lost)
+        raise DeliveryError("\n".join(shown), *(kind for kind, lines in kinds.items() if lines))
 
 
 def check_order(sources: Side | None, results: Side) -> None:
@@ -113,7 +111,8 @@ def check_order(sources: Side | None, results: Side) -> None:
         if later_rank < earlier_rank
     ]
     if wrong:
-        raise DeliveryError("\n".join([*wrong[:_LINES_MAX], f"{len(wrong)} of {len(results.items)} out of order"]))
+        lines = [*wrong[:_LINES_MAX], f"{len(wrong)} of {len(results.items)} out of order"]
+        raise DeliveryError("\n".join(lines), "unordered")
     if not runs:
         raise DeliveryError(f"none of the {results.plural} has a source; check `source` and `result`")
     if len(runs) > 1 and all(len(run) == 1 and run[0][1].group is not None for run in runs):

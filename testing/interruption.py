@@ -32,6 +32,7 @@ served right after it.
 _ACK_SECONDS_MAX: Final = 5.0
 _ALONE_SECONDS: Final = 0.2
 """How long a broker that is about to be lost goes on without the others."""
+_IDLE_SECONDS: Final = 0.6
 
 
 class Interruption(Fault):
@@ -160,3 +161,14 @@ class Interruption(Fault):
         if not (groups := [name for name in groups if Group(self._client, name).members()]):
             raise ClusterStateError("no group has members" + ("" if with_queues else " that own partitions"))
         return groups
+
+
+def await_idle(client: KitClient, deadline: float) -> None:
+    """Waits until the clients have sent only routine requests for a moment, or until the deadline."""
+    began = monotonic()
+
+    def is_idle() -> bool:
+        times = (each.answered or each.began for each in client.requests() if not each.is_routine)
+        return monotonic() - max(began, max(times, default=began)) >= _IDLE_SECONDS
+
+    poll(is_idle, deadline=deadline)

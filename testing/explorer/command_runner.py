@@ -57,7 +57,7 @@ class CommandRunner:
                 kit.run(["/bin/sh", "-c", line], env=variables).name = line
             test.start()
             failure = self._failure_of(test)
-            run = kit_run.finish()
+            run = kit_run.finish(has_failed=failure is not None)
             return run if failure is None else replace(run, failure=failure, details=self._details(test))
         finally:
             test.close()

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import threading
 from typing import Final, Literal
 
 from ...deploy.control.fault import Fault
+from ...deploy.machine.errors import DeployError
 from ...deploy.machine.polling import monotonic
+from ...faults.seen_request import SeenRequest
 from ..bad_record import BadRecord
+from ..delivery_checks import DeliveryError
+from ..interruption import Interruption, await_idle
 from ..kit import Kit
 from ..program import ProgramError
-from .trial import Cause, Run, Trial, family_of
+from .trial import Cause, Failure, Run, Trial, family_of
 
 _THREAD_GRACE_SECONDS: Final = {"refusal": 0.0, "bad_record": 10.0}
-"""How long waits continue after a thread has died. After a refused write, the run is excused regardless of its result.
-"""
+"""How long waits continue after a thread has died. A program may stop at a refused write, so nothing more will come."""
+_IDLE_SECONDS_MAX: Final = 5.0
 
 
 class KitRun:
@@ -29,6 +34,7 @@ class KitRun:
         self._thread_errors: list[tuple[float, str]] = []
         self._excepthook = threading.excepthook
         self._run = Run()
+        self._surplus: Failure | None = None
 
     def begin(self, kit: Kit) -> None:
         """Adds the faults."""
@@ -37,14 +43,18 @@ class KitRun:
         kit._client.waits.timeout_s_max = self._patience_s or math.inf
         kit._client.waits.checks.append(self._check_threads)
         kit._faults.are_all_optional = bool(self._trial)
+        kit._on_surplus = self._note_surplus if self._has("bad_record") else None
         for cause in self._trial:
             if isinstance(cause, BadRecord):
                 kit.bad_record(cause.topic, cause.kind)
             else:
                 self._faults[cause] = kit.add_fault(cause)
 
-    def finish(self) -> Run:
-        """Removes the faults. Returns what was seen, without failure and time. Further calls return the same."""
+    def finish(self, *, has_failed: bool = False) -> Run:
+        """Removes the faults, and returns what was seen. Further calls return the same.
+
+        Its `failure` is only the surplus that a check has passed over.
+        """
         kit, self._kit = self._kit, None
         if kit is None:
             return self._run
@@ -52,23 +62,43 @@ class KitRun:
             threading.excepthook = self._excepthook
         kit._client.waits.timeout_s_max = math.inf
         kit._client.waits.checks.remove(self._check_threads)
+        kit._on_surplus = None
         for fault in self._faults.values():
             fault.remove()
         bad_records = kit._client.bad_records
+        crashed = [program for program in kit._programs.all if program.crashes]
+        is_down = bool(self._thread_errors) or not all(program.restarts_after_crash for program in crashed)
+        # A fault that could not be carried out was not tried, but may still have caused a failure.
+        undone = [cause for cause, fault in self._faults.items() if isinstance(fault, Interruption) and fault.problem]
         self._run = Run(
+            failure=self._surplus,
             fired=tuple(
                 cause
                 for cause in self._trial
                 if (cause not in bad_records.waiting if isinstance(cause, BadRecord) else self._faults[cause].hits)
+                if has_failed or cause not in undone
             ),
-            requests=() if self._trial else tuple(kit._client.requests()),
+            requests=self._requests(kit, has_failed),
             brokers=len(kit.cluster.layout.brokers),
             seeded=tuple(bad_records.seeded),
             programs=_state_of_programs(kit),
             program_ports=frozenset(port for each in kit._programs.all if not self._trial for port in each.ports()),
-            had_crash=bool(self._thread_errors) or any(program.crashes for program in kit._programs.all),
+            crash="down" if is_down else "restarted" if crashed else None,
         )
         return self._run
+
+    def _has(self, family: str) -> bool:
+        return family in map(family_of, self._trial)
+
+    def _requests(self, kit: Kit, has_failed: bool) -> tuple[SeenRequest, ...]:
+        if has_failed and self._has("bad_record"):
+            # A test that counts results stops waiting too early if one of them comes from the bad record.
+            with contextlib.suppress(DeployError):
+                await_idle(kit._client, monotonic() + _IDLE_SECONDS_MAX)
+        return tuple(kit._client.requests())
+
+    def _note_surplus(self, error: DeliveryError) -> None:
+        self._surplus = Failure("surplus", str(error))
 
     def _note_thread_error(self, error: threading.ExceptHookArgs) -> None:
         self._thread_errors.append((monotonic(), f"{error.exc_type.__name__}: {error.exc_value}"))

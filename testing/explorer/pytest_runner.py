@@ -5,6 +5,8 @@ pytest has no public way to do that. This follows pytest-rerunfailures, which ca
 
 from __future__ import annotations
 
+import contextlib
+import re
 import sysconfig
 import traceback
 from collections.abc import Generator
@@ -23,9 +25,11 @@ from .options import Options
 from .report import finding_lines, headline, run_line, summary_lines
 from .search import Exploration, Finding, explore
 from .trial import Failure, FailureKind, Run, Trial
+from .verdict import compare
 
 _KIT_FOLDER: Final = str(Path(__file__).parents[1])
 _LIBRARY_FOLDERS: Final = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
+_READING_ERRORS: Final = (LookupError, ValueError, TypeError, AttributeError, ArithmeticError, StopIteration)
 
 
 def explore_item(
@@ -57,11 +61,12 @@ class _ItemRunner:
     def __init__(self, item: pytest.Item, timeout: Any) -> None:
         self._item, self._timeout = item, timeout
         self._kit_run = KitRun((), None)
-        self._failure: Failure | None = None
+        self._failures: list[Failure] = []
+        self._operands: tuple[object, object] | None = None
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
         item: Any = self._item
-        self._kit_run, self._failure = KitRun(trial, patience_s), None
+        self._kit_run, self._failures, self._operands = KitRun(trial, patience_s), [], None
         if self._timeout is not None and not self._timeout.func_only:
             item.ihook.pytest_timeout_cancel_timer(item=item)
             item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
@@ -73,8 +78,14 @@ class _ItemRunner:
             run = self._kit_run.finish()
         if item.__dict__.pop("_instance", None) is not None:
             item._obj = None  # a test in a class gets a new instance, too
-        is_skipped = self._failure is None and any(report.skipped for report in reports)
-        return replace(run, failure=self._failure, seconds=monotonic() - began, is_skipped=is_skipped, details=reports)
+        failures = [*self._failures, *([run.failure] if run.failure else [])]
+        failures.sort(key=lambda each: each.kind == "skip")  # a skip must not hide the failure of a fixture
+        run = replace(run, failure=next(iter(failures), None), later_failures=tuple(failures[1:]))
+        return replace(run, seconds=monotonic() - began, details=reports)
+
+    def pytest_assertrepr_compare(self, op: str, left: object, right: object) -> None:
+        """Notes the two sides of a plain assertion that fails."""
+        self._operands = (left, right) if op == "==" else None
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, None]:
@@ -85,41 +96,58 @@ class _ItemRunner:
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
-        """Notes the first error. The faults end with the test's body, so that its fixtures can clean up."""
+        """Notes the errors. The faults end with the test's body, so that its fixtures can clean up."""
         report: pytest.TestReport = (yield).get_result()
-        if call.when == "call" or call.excinfo is not None:
-            self._kit_run.finish()
-        if self._failure is not None:
-            return
-        if call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
-            self._failure = _failure_of(call.excinfo.value, getattr(self._item, "originalname", ""))
+        if call.excinfo is not None and call.excinfo.errisinstance(pytest.skip.Exception):
+            self._failures.append(Failure("skip", f"skipped: {call.excinfo.value}"))
+        elif call.excinfo is not None:
+            self._failures.append(
+                _failure_of(call.excinfo.value, getattr(self._item, "originalname", ""), self._operands)
+            )
         elif report.failed and not report.longreprtext.startswith("[XPASS(strict)]"):
-            self._failure = Failure("assertion", report.longreprtext)
+            self._failures.append(Failure("unknown", report.longreprtext))
+        self._operands = None
+        if call.when == "call" or call.excinfo is not None:
+            self._kit_run.finish(has_failed=bool(self._failures))
 
 
-def _failure_of(error: BaseException, test_name: str) -> Failure:
-    kind = _kind_of(error, test_name)
+def _failure_of(error: BaseException, test_name: str, operands: tuple[object, object] | None = None) -> Failure:
+    """`operands` are the sides of the last `==` that has failed."""
     if isinstance(error, TimeoutError) and isinstance(error.__cause__, AssertionError):
-        error = error.__cause__  # the assertion that `eventually` waited for says more than the timeout
+        # The assertion that `eventually` waited for says more than the timeout.
+        failure = _failure_of(error.__cause__, test_name, operands)
+        return failure if failure.kind == "surplus" else replace(failure, kind="timeout")
     is_plain = isinstance(error, AssertionError | ProgramError | TimeoutError | pytest.fail.Exception) and str(error)
-    return Failure(kind, str(error) if is_plain else f"{type(error).__name__}: {error}")
+    return Failure(_kind_of(error, test_name, operands), str(error) if is_plain else f"{type(error).__name__}: {error}")
 
 
-def _kind_of(error: BaseException, test_name: str) -> FailureKind:
-    if isinstance(error, DeliveryError) and error.only_lost:
-        return "lost"
+def _kind_of(error: BaseException, test_name: str, operands: tuple[object, object] | None) -> FailureKind:
+    if isinstance(error, DeliveryError):
+        if "lost" in error.kinds and "unexpected" not in error.kinds:
+            return "lost"
+        if error.kinds & {"doubled", "unordered"}:
+            return "doubled"
+        return "surplus" if error.kinds == {"unexpected"} else "assertion"
+    if isinstance(error, AssertionError) and operands is not None:
+        line = traceback.extract_tb(error.__traceback__)[-1].line or ""
+        is_swapped = re.match(r"""assert ([\[({]*[\d"']|expect|want|(len\()?[A-Z_]+\b)""", line)
+        with contextlib.suppress(ValueError, TypeError):  # arrays, for example, refuse to be compared
+            return compare(*(reversed(operands) if is_swapped else operands))
     if isinstance(error, AssertionError | pytest.fail.Exception):
         return "assertion"
     if isinstance(error, TimeoutError):
-        return "surplus" if isinstance(error.__cause__, DeliveryError) and error.__cause__.only_surplus else "timeout"
+        return "timeout"
     if isinstance(error, ProgramError):
         return "crash"
     # A service that runs in the test's thread raises through the test, from a function of its own.
     frames = [frame.f_code for frame, _ in traceback.walk_tb(error.__traceback__)]
     own = [code for code in frames if not code.co_filename.startswith(_LIBRARY_FOLDERS) and code.co_name[0] != "<"]
     in_test = frames[next((index for index, code in enumerate(frames) if code.co_name == test_name), 0) :]
-    is_in_kit = any(code.co_filename.startswith(_KIT_FOLDER) for code in in_test)
-    return "test_error" if is_in_kit or (own and own[-1].co_name == test_name) else "crash"
+    if any(code.co_filename.startswith(_KIT_FOLDER) for code in in_test):
+        return "test_error"
+    if own and own[-1].co_name == test_name:
+        return "test_error" if isinstance(error, _READING_ERRORS) else "client_error"
+    return "crash"
 
 
 def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_verbose: bool) -> list[str]:
@@ -139,6 +167,8 @@ def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_
 def _add_finding(report: pytest.TestReport, finding: Finding) -> None:
     """Puts the cause below the traceback, and into the line of pytest's short summary."""
     text = "\n".join(finding_lines(finding))
+    if not report.failed and not hasattr(report, "wasxfail"):  # only the requests show the loss
+        report.outcome, report.longrepr = "failed", headline(finding.run)
     longrepr: Any = report.longrepr
     if not hasattr(longrepr, "addsection"):
         report.sections.append(("Found by Klamm's explorer", text))

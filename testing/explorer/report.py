@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 
 from ...client.operations.wording import count_of
 from .search import Exploration, Finding
-from .trial import Cause, Run, Trial, excuse_for, family_of
+from .trial import Cause, Run, Trial, family_of
 
 Spelling = Callable[[Cause], str]
 """Writes a fault for the user."""
@@ -43,7 +43,8 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
     runs = [(trial, run) for trial, run in exploration.runs if trial]
     unfired = [trial for trial, run in runs if not run.fired]
     verdict = "nothing found" if exploration.finding is None else "found a failure"
-    lines = [f"{verdict} in {count_of(len(exploration.runs), 'run')} ({exploration.seconds:.0f} s)"]
+    excuses = sum(run.excuse is not None for _, run in runs)
+    lines = [f"{verdict} in {count_of(len(exploration.runs), 'run')} ({exploration.seconds:.0f} s), {excuses} excused"]
     if tried := dict.fromkeys(trial for trial, run in runs if run.fired):
         lines.append(f"Tried: {_by_family(tried)}.")
     elif exploration.finding is None and not exploration.left_out:
@@ -53,23 +54,23 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
             else "No client made a request that the chosen faults can hit."
         )
     if unfired:
-        lines.append(f"Hit no request: {_by_family(unfired)}.")
+        lines.append(f"Hit no request, or could not be carried out: {_by_family(unfired)}.")
     if exploration.left_out:
         lines.append(f"Left out, because the budget was spent: {_by_family(exploration.left_out)}.")
     excused: dict[str, list[tuple[Trial, Run]]] = {}
     for trial, run in runs:
-        if excuse := excuse_for(run):
-            excused.setdefault(excuse, []).append((trial, run))
+        if run.excuse:
+            excused.setdefault(run.excuse, []).append((trial, run))
     for excuse, each in excused.items():
         trial, run = each[0]
-        lines.append(f"Not counted: {count_of(len(each), 'failure')}, because {excuse}. The first:")
+        lines.append(f"Excused: {count_of(len(each), 'run')}, because {excuse}. The first:")
         lines.append(f"    {_spelled(trial, spell)} -> {headline(run)}")
     return [*lines, *(exploration.notes if exploration.finding is None else ())]
 
 
 def run_line(trial: Trial, run: Run, spell: Spelling = as_code) -> str:
     """One line about one run."""
-    outcome = "passed" if run.failure is None else "excused" if excuse_for(run) else "FAILED"
+    outcome = "passed" if run.failure is None else "excused" if run.excuse else "FAILED"
     unfired = " (hit nothing)" if trial and not run.fired else ""
     return f"{outcome:7} {run.seconds:5.1f} s  {_spelled(trial, spell) or 'no fault'}{unfired}"
 

@@ -7,14 +7,15 @@ It starts nothing and reads no clock: a `Runner` runs the test and says how long
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
 from ...faults.fault_rule import FaultRule
 from .options import Options
 from .plan import make_plan
-from .trial import Run, Trial, excuse_for
+from .trial import Run, Trial
+from .verdict import Norm, judged
 
 _BASELINES: Final = 2
 _REPEATS_MAX: Final = 4
@@ -60,13 +61,15 @@ class Exploration:
         return sum(run.seconds for _, run in self.runs)
 
 
-def explore(runner: Runner, options: Options) -> Exploration:
+def explore(runner: Runner, options: Options, on_run: Callable[[Trial, Run], None] | None = None) -> Exploration:
     """Searches until a run fails, the budget is spent, or all trials have passed."""
-    return _Search(runner, options).explore()
+    return _Search(runner, options, on_run).explore()
 
 
 class _Search:
-    def __init__(self, runner: Runner, options: Options) -> None:
+    def __init__(self, runner: Runner, options: Options, on_run: Callable[[Trial, Run], None] | None) -> None:
+        self._on_run = on_run
+        self._norm: Norm | None = None
         self._runner = runner
         self._options = options
         self._result = Exploration()
@@ -77,23 +80,27 @@ class _Search:
         while len(baselines) < _BASELINES:
             run = result.baseline = self._run(())
             baselines.append(run)
-            if run.failure:
+            if run.failure and not run.is_skipped:
                 result.finding = Finding((), run, attempts=len(baselines))
-            if run.failure or run.is_skipped or not (self._options.seconds and self._options.runs):
+            if run.failure or not (self._options.seconds and self._options.runs):
                 return result
+        self._norm = Norm.of(baselines)
         plan = make_plan(baselines, self._options)
         result.notes = plan.notes
         for done, trial in enumerate(plan.trials):
             if done >= self._options.runs or result.seconds >= self._options.seconds:
                 result.left_out = plan.trials[done:]
                 break
-            if _has_failed(run := self._run(trial)):
+            if (run := self._run(trial)).has_failed:
                 result.finding = self._repeat(self._shrink(Finding(run.fired, run)))
                 break
         return result
 
     def _run(self, trial: Trial, patience_s: float | None = None) -> Run:
         run = self._runner(trial, patience_s)
+        run = run if self._norm is None else judged(run, self._norm)
+        if self._on_run is not None:
+            self._on_run(trial, run)
         self._result.runs.append((trial, replace(run, requests=(), details=None)))
         return run
 
@@ -106,7 +113,7 @@ class _Search:
                 break
             run = self._run(trial, self._patience(finding))
             # Another kind of failure may be another bug, or only the result of less patience.
-            if _has_failed(run) and _is_timeout(run) == _is_timeout(finding.run):
+            if run.has_failed and _is_timeout(run) == _is_timeout(finding.run):
                 finding = Finding(run.fired, run)
         return finding
 
@@ -114,7 +121,7 @@ class _Search:
         """Counts how often the cause makes the test fail."""
         deadline = self._result.seconds + _REPEAT_SECONDS_MAX
         while finding.attempts <= _REPEATS_MAX and self._result.seconds < deadline:
-            finding.failures += _has_failed(self._run(finding.cause, self._patience(finding)))
+            finding.failures += self._run(finding.cause, self._patience(finding)).has_failed
             finding.attempts += 1
         return finding
 
@@ -128,12 +135,8 @@ class _Search:
         return math.ceil(_PATIENCE_SECONDS_MIN + 1.5 * longest)  # whole seconds, for the message
 
 
-def _has_failed(run: Run) -> bool:
-    return run.failure is not None and excuse_for(run) is None
-
-
 def _is_timeout(run: Run) -> bool:
-    return run.failure is not None and run.failure.kind in ("timeout", "surplus")
+    return run.failure is not None and run.failure.kind == "timeout"
 
 
 def _smaller(trial: Trial) -> Iterator[Trial]:

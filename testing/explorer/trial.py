@@ -1,4 +1,4 @@
-"""One run of a test: the faults that it gets, what came of it, and whether a failure is the program's. Pure."""
+"""One run of a test: the faults that it gets, and what came of it. Pure."""
 
 from __future__ import annotations
 
@@ -16,10 +16,13 @@ Trial = tuple[Cause, ...]
 REFUSAL: Final = "UNKNOWN_SERVER_ERROR"
 """An error that clients do not retry, and that does not blame the record."""
 
-FailureKind = Literal["assertion", "lost", "timeout", "surplus", "crash", "test_error", "unknown"]
-"""`lost`: a check of the kit misses results. `surplus`: a wait for such a check timed out with all results there, and
-more. `crash`: the program ended or raised an error. `test_error`: the test's own code raised one.
-`unknown`: only an exit code is known."""
+FailureKind = Literal[
+    "assertion", "lost", "doubled", "surplus", "timeout", "crash", "client_error", "test_error", "skip", "unknown"
+]
+"""`lost`: results are missing, and none is unexpected. `doubled`: results are repeated or out of order. `surplus`: all
+results are there, and others too. `assertion`: any other failed check. `crash`: the program ended or raised an error.
+`client_error`: a client raised one in the test's own code. `test_error`: the test could not read a result.
+`unknown`: only an exit code or a text is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +38,10 @@ class Run:
     """What a run has shown."""
 
     failure: Failure | None = None
+    later_failures: tuple[Failure, ...] = ()
+    """Such as those of fixtures that check something when they end."""
+    excuse: str | None = None
+    """Why a correct program may fail the test in this way."""
     fired: Trial = ()
     """The faults that hit something."""
     seconds: float = 0.0
@@ -46,11 +53,20 @@ class Run:
     """The state in which the test left the programs that are restarted after a crash."""
     program_ports: frozenset[int] = frozenset()
     """The ports of the connections that programs had at the end. They tell their requests from those of the test."""
-    had_crash: bool = False
-    """A program or a thread ended with an error, whether or not the test failed."""
-    is_skipped: bool = False
+    crash: Literal["restarted", "down"] | None = None
+    """What became of a program or a thread that ended with an error, whether or not the test failed."""
     details: Any = None
     """What the caller shows if this is the run to report."""
+
+    @property
+    def has_failed(self) -> bool:
+        """True if it has a failure that counts."""
+        return self.failure is not None and self.excuse is None
+
+    @property
+    def is_skipped(self) -> bool:
+        """True if the test has skipped itself."""
+        return self.failure is not None and self.failure.kind == "skip"
 
 
 def family_of(cause: Cause) -> str:
@@ -60,20 +76,3 @@ def family_of(cause: Cause) -> str:
     if cause.action.kind == "lose_broker":
         return "kill_broker"
     return "refusal" if cause.action.error == REFUSAL else cause.action.kind
-
-
-def excuse_for(run: Run) -> str | None:
-    """Returns why a correct program may fail the test in this way, or None if it may not.
-
-    Two faults change what a test can expect. After a bad record, a program may store it or pass it on, as long as it
-    does not get stuck or lose other records. After a write is refused permanently, a program may stop, as long as it
-    does not continue as if nothing had happened.
-    """
-    if run.failure is None:
-        return None
-    families = {family_of(cause) for cause in run.fired}
-    if "bad_record" in families and run.failure.kind in ("assertion", "surplus", "test_error") and not run.had_crash:
-        return "the program neither crashed nor got stuck, and the test does not expect the bad record"
-    if "refusal" in families and (run.had_crash or run.failure.kind in ("crash", "test_error")):
-        return "the program noticed the refusal and gave up"
-    return None

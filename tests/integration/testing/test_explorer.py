@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -44,6 +45,42 @@ def test_other_address(klamm):
 def test_crash_loop(klamm):
     klamm.run(["sh", "-c", "echo no such host | tr a-z A-Z; exit 1"]).wait()
 """
+LOSSES = """
+import pytest
+from klamm.client import Consumer
+
+def stored(klamm, keep):
+    klamm.topic("orders").seed([1, 2, 3])
+    options = {"auto_offset_reset": "earliest", "consumer_timeout_ms": 5000}
+    with Consumer("orders", bootstrap_servers=klamm.grpc_bootstrap_servers, **options) as consumer:
+        values = [next(consumer).value]
+        while values[-1] != b"3":
+            values.append(next(consumer).value)
+    return keep([int(each) if each.isdigit() else None for each in values])
+
+pytestmark = pytest.mark.klamm_explore(only="bad_record", runs=1)
+
+def test_keeps_the_bad_record(klamm):
+    assert stored(klamm, list) == [1, 2, 3]
+
+def test_drops_the_batch(klamm):
+    assert stored(klamm, lambda rows: [] if None in rows else rows) == [1, 2, 3]
+
+def test_loses_what_a_second_check_is_about(klamm):
+    rows = stored(klamm, list)
+    klamm.assert_exactly_once("orders", rows)
+    klamm.assert_exactly_once("orders", rows[:3], names=("orders", "mails"))
+
+@pytest.fixture
+def mails():
+    yield (sent := [])
+    assert sent == [1, 2, 3]
+
+def test_loses_what_a_fixture_checks(klamm, mails):
+    rows = stored(klamm, list)
+    mails += [] if None in rows else rows
+    assert rows == [1, 2, 3]
+"""
 PRODUCER = """
 import os, sys, confluent_kafka as kafka
 producer = kafka.Producer({"bootstrap.servers": os.environ["BROKERS"]})
@@ -82,6 +119,14 @@ def test_each_run_has_new_fixtures_and_a_failure_without_faults_is_named(tmp_pat
     assert output.count("no program has reached the cluster") == 2
     assert output.count("NO SUCH HOST") == 3  # once for each crash, and not again under "Output of"
     assert output.count("MODULE ENDED") == 1 and "3 failed, 1 passed, 1 error" in output
+
+
+@pytest.mark.full
+def test_a_bad_record_excuses_a_surplus_but_no_loss(tmp_path: Path) -> None:
+    (tmp_path / "test_losses.py").write_text(LOSSES)
+    output = run_pytest("-rN", cwd=tmp_path)
+    assert re.search(r"keeps_the_bad_record: nothing found .* 1 excused", output), output
+    assert output.count(": found a failure") == 3 and "order 3 has no mail" in output, output
 
 
 @pytest.mark.full

@@ -25,7 +25,7 @@ def rows(name: str, *identities: Any) -> Side:
 def test_a_wrong_count_is_named(results: tuple[Any, ...], may_repeat: bool, first_line: str, only_lost: bool) -> None:
     with pytest.raises(DeliveryError) as raised:
         check_counts(rows("orders", 7, 8), rows("invoices", *results), may_repeat=may_repeat)
-    assert (str(raised.value).splitlines()[0], raised.value.only_lost) == (first_line, only_lost)
+    assert (str(raised.value).splitlines()[0], raised.value.kinds == {"lost"}) == (first_line, only_lost)
 
 
 def test_right_counts_pass() -> None:

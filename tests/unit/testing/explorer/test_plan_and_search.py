@@ -177,7 +177,8 @@ def test_a_failure_whose_fault_hit_nothing_is_not_blamed_on_it() -> None:
 @pytest.mark.parametrize(
     ("family", "kind", "counts"),
     [
-        ("bad_record", "assertion", False),
+        ("bad_record", "surplus", False),
+        ("bad_record", "assertion", True),
         ("bad_record", "crash", True),
         ("bad_record", "lost", True),
         ("refusal", "crash", False),
@@ -187,11 +188,11 @@ def test_a_failure_whose_fault_hit_nothing_is_not_blamed_on_it() -> None:
 def test_failures_that_a_correct_program_may_cause_do_not_count(family: str, kind: FailureKind, counts: bool) -> None:
     exploration = explore(failing(has(family), kind), read_options(only=family))
     assert (exploration.finding is not None) == counts
-    assert any(line.startswith("Not counted") for line in summary_lines(exploration)) != counts
+    assert any(line.startswith("Excused") for line in summary_lines(exploration)) != counts
 
 
 @pytest.mark.parametrize("budget", [{"runs": 3}, {"seconds": 5}])
 def test_the_summary_says_what_the_budget_left_out(budget: dict[str, int]) -> None:
     lines = summary_lines(explore(failing(lambda trial: False), read_options(**budget)))
-    assert lines[:2] == ["nothing found in 5 runs (5 s)", "Tried: 1 lose_response, 2 kill."]
+    assert lines[:2] == ["nothing found in 5 runs (5 s), 0 excused", "Tried: 1 lose_response, 2 kill."]
     assert lines[2].startswith("Left out, because the budget was spent: ")
