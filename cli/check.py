@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import sys
-from dataclasses import replace
+import tempfile
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from ..deploy.control.rule_check import check_broker, check_rule
 from ..faults.fault_rule import FaultRule
+from ..testing.explorer.board import Board
 from ..testing.explorer.options import SEEDS_DEFAULT, Options, read_options
-from ..testing.explorer.report import finding_lines, headline, run_line, summary_lines
-from ..testing.explorer.search import Runner, explore
+from ..testing.explorer.progress import Progress
+from ..testing.explorer.report import findings_lines, headline, run_line, summary_lines
+from ..testing.explorer.search import Exploration, Runner, explore, help_explore
 from ..testing.explorer.trial import Cause, Run, Trial
 from ..testing.fault_command import as_command
 from ..testing.options import TopicOptions, parse_settings, parse_topics, parse_variables
@@ -40,7 +48,9 @@ def check(
     variables: Annotated[Texts, _each("--env", "NAME", "Another environment variable to set to the address.")] = None,
     settings: Annotated[Texts, _each("--setting", "NAME=VALUE", "A setting of the cluster.")] = None,
     brokers: Annotated[int, typer.Option(min=1, max=100, help="The number of brokers.")] = 3,
-    seconds: Annotated[float | None, typer.Option(help="Do not start new runs after this time. Default: 60.")] = None,
+    seconds: Annotated[
+        float | None, typer.Option(help="Stop after this time, once each kind of fault is tried. Default: 60.")
+    ] = None,
     runs: Annotated[int | None, typer.Option(help="Try at most this many faults.")] = None,
     seeds: Annotated[int, typer.Option(help="The number of mixtures of faults.")] = SEEDS_DEFAULT,
     seed: Annotated[int, typer.Option(help="The seed of the first mixture.")] = 0,
@@ -51,6 +61,13 @@ def check(
     inputs: Annotated[
         Texts, _each("--input", "TOPIC", "A topic that the test writes to. It gets bad records, and no other faults.")
     ] = None,
+    keep_going: Annotated[
+        bool, typer.Option("--keep-going", help="Continue after a failure, and list each cause.")
+    ] = False,
+    resume: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Continue the last search with this file, which is created.")
+    ] = None,
+    workers: Annotated[int, typer.Option(min=1, max=64, help="Run this many tests at once, each with a cluster.")] = 1,
     faults: Annotated[
         Texts, _each("--fault", "TEXT", "Do not search: run once with this fault, written as for `klamm fault add`.")
     ] = None,
@@ -68,25 +85,44 @@ def check(
     try:
         kinds: dict[str, Any] = {"only": only, "skip": skip, "also": also, "clients": clients, "inputs": inputs}
         given = {name: value for name, value in kinds.items() if value}
-        options = read_options(seconds=seconds, runs=runs, seeds=seeds, seed=seed, **given)
+        options = read_options(seconds=seconds, runs=runs, seeds=seeds, seed=seed, keep_going=keep_going, **given)
         wanted = parse_each(parse_topics, topics, "--topic", "orders partitions=3")
         wanted = [replace(each, settings=plain_settings(each.settings.items(), "--topic")) for each in wanted]
         templates = parse_each(parse_variables, variables, "--env", "KAFKA_BROKERS")
         for rule in trial:
             check_rule(rule)
         pairs = parse_each(parse_settings, settings, "--setting", "num.partitions=3").items()
-        kit = Kit(brokers=brokers, settings=plain_settings(pairs, "--setting"), spare=False)
+        chosen, progress = plain_settings(pairs, "--setting"), _read_progress(resume)
+        kits = [Kit(brokers=brokers, settings=chosen, spare=False) for _ in range(1 if trial else workers)]
         for rule in trial:
-            check_broker(rule.selector.broker, kit.cluster.layout)
+            check_broker(rule.selector.broker, kits[0].cluster.layout)
     except ValueError as error:
         fail(str(error), code=2)
-    if any(rule.action.kind == "kill" for rule in trial) and not programs:
-        fail("--kill needs a program to kill; name it with --run", code=2)
-    with client_errors(), kit:
-        _prepare(kit, wanted, templates)
-        runner = CommandRunner(kit, command, programs or (), timeout)
-        has_failed = _replay(runner, trial) if trial else _explore(runner, options, bool(programs))
+    if any(rule.action.needs_program for rule in trial) and not programs:
+        fail("this fault needs a program; name it with --run", code=2)
+    with client_errors(), contextlib.ExitStack() as stack:
+        for kit in kits:
+            _prepare(stack.enter_context(kit), wanted, templates)
+        runners = [CommandRunner(kit, command, programs or (), timeout) for kit in kits]
+        if trial:
+            has_failed = _replay(runners[0], trial)
+        else:
+            exploration = _explore(runners, options, bool(programs), progress)
+            has_failed = _print_results(exploration)
+            if resume is not None and exploration.progress is not None:
+                resume.write_text(json.dumps(asdict(exploration.progress), indent=1))
     raise typer.Exit(CHECK_FAILED if has_failed else 0)
+
+
+def _read_progress(path: Path | None) -> Progress:
+    if path is None or (path.parent.is_dir() and not path.exists()):
+        return Progress()
+    try:
+        return Progress.read(json.loads(path.read_bytes()))
+    except (OSError, ValueError, TypeError):
+        raise ValueError(
+            f"--resume needs the file of an earlier search, or a new file in a folder that exists: {path}"
+        ) from None
 
 
 def _prepare(kit: Kit, topics: list[TopicOptions], variables: dict[str, str]) -> None:
@@ -100,23 +136,35 @@ def _print_run(trial: Trial, run: Run) -> None:
     print(run_line(trial, run, _spell), file=sys.stderr, flush=True)
 
 
-def _explore(runner: Runner, options: Options, has_programs: bool) -> bool:
+def _explore(runners: Sequence[Runner], options: Options, has_programs: bool, progress: Progress) -> Exploration:
     # These two kinds of faults may fail a correct test, and an exit code cannot tell that from a bug.
     unclear = {} if options.inputs else {"bad_record": "No bad record was tried: name the input with --input."}
     unclear |= {} if has_programs else {"refusal": "No write was refused: name the program with --run."}
     unclear = {family: note for family, note in unclear.items() if family in options.families - options.named}
-    exploration = explore(runner, replace(options, families=options.families.difference(unclear)), _print_run)
+    options = replace(options, families=options.families.difference(unclear))
+    with tempfile.TemporaryDirectory(prefix="klamm-explorer-") as folder, ThreadPoolExecutor(len(runners)) as threads:
+        board = Board(Path(folder))
+        with board.own():
+            helpers = [threads.submit(help_explore, each, options, board, str(n)) for n, each in enumerate(runners[1:])]
+            exploration = explore(runners[0], options, progress=progress, board=board, on_run=_print_run)
+    for helper in helpers:
+        helper.result()
     exploration.notes += tuple(unclear.values())
+    return exploration
+
+
+def _print_results(exploration: Exploration) -> bool:
     lines = summary_lines(exploration, _spell)
     lines[0] = f"{lines[0].capitalize()}."
-    if (finding := exploration.finding) is not None:
+    for finding in exploration.findings[:1]:
         _print_details(finding.run)
-        lines += ["", *finding_lines(finding, _spell)]
+        lines += ["", *findings_lines(exploration, _spell)]
         if finding.cause:
             arguments = " ".join(f'--fault "{_spell(each).removeprefix("klamm fault add ")}"' for each in finding.cause)
-            lines.append(f"To see it again, add to this command: {arguments}")
+            what = "it" if len(exploration.findings) == 1 else "the first"
+            lines.append(f"To see {what} again, add to this command: {arguments}")
     print("\n".join(lines))
-    return finding is not None
+    return bool(exploration.findings)
 
 
 def _replay(runner: Runner, trial: Trial) -> bool:
@@ -132,7 +180,7 @@ def _replay(runner: Runner, trial: Trial) -> bool:
 
 
 def _print_details(run: Run) -> None:
-    for title, text in run.details:
+    for title, text in run.details or ():
         print(f"--- {title} ---\n{text}\n")
 
 

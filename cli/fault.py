@@ -42,8 +42,8 @@ commands = command_group()
 
 _ALL: Final = "all"
 _NO_PROGRAM: Final = (
-    "--kill needs a program that `klamm check` has started. Here, use --hold, and then `klamm fault wait`, kill your "
-    "program, and `klamm fault drop`"
+    "this action needs a program that `klamm check` has started. Here, use --hold, and then `klamm fault wait`, kill "
+    "your program, and `klamm fault drop`"
 )
 
 FaultId = Annotated[int | None, typer.Argument(metavar="[ID]", help="The number of the fault. Default: the newest.")]
@@ -97,6 +97,7 @@ def add_fault(
         str | None, typer.Option(metavar="|".join(VALUES), help="Action, for Produce: first write a bad record.")
     ] = None,
     kill: Annotated[bool, typer.Option("--kill", hidden=True)] = False,  # only `klamm check` has a program to kill
+    second_copy: Annotated[bool, typer.Option("--second-copy", hidden=True)] = False,
     kill_after: Annotated[float | None, typer.Option(hidden=True)] = None,
     after_work: Annotated[
         bool, _flag("--after-work", "With --error, --delay, --hold or --kill-broker: do the work first.")
@@ -112,7 +113,7 @@ def add_fault(
     For example: klamm fault add Produce --topic invoices --nth 2 --lose-response
     """
     rule = _rule_of(locals())
-    if kill:
+    if rule.action.needs_program:
         fail(_NO_PROGRAM, code=2)
     with control_of(folder) as control:
         check_broker(broker, load_test_cluster(folder).layout)
@@ -245,7 +246,8 @@ def _rule_of(options: Mapping[str, Any]) -> FaultRule:
     selection["times"] = _count(options["times"])
     kinds = [kind for kind in get_args(ActionKind) if options[kind] is not None and options[kind] is not False]
     if len(kinds) != 1:
-        names = ", ".join("--" + kind.replace("_", "-") for kind in kinds or get_args(ActionKind) if kind != "kill")
+        shown = (kind for kind in kinds or get_args(ActionKind) if not Action(kind=kind).needs_program)
+        names = ", ".join("--" + kind.replace("_", "-") for kind in shown)
         raise typer.BadParameter(f"a fault has one action; choose one of {names}")
     [kind] = kinds
     if kind == "bad_record" and (options["api"] != "Produce" or options[kind] not in VALUES):

@@ -10,7 +10,15 @@ from .registry_apis import REGISTRY_APIS
 from .seen_request import SeenRequest
 
 InterruptionKind = Literal[
-    "kill", "evict", "rebalance", "kill_broker", "lose_broker", "move_leader", "move_coordinator", "bad_record"
+    "kill",
+    "evict",
+    "rebalance",
+    "kill_broker",
+    "lose_broker",
+    "move_leader",
+    "move_coordinator",
+    "bad_record",
+    "second_copy",
 ]
 ActionKind = Literal[
     "error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle", "hold", InterruptionKind
@@ -105,6 +113,11 @@ class Action:
     def interrupts(self) -> bool:
         """True if the broker holds the request while the kit kills a process, or the like."""
         return self.kind in get_args(InterruptionKind)
+
+    @property
+    def needs_program(self) -> bool:
+        """True if it acts on a program that the kit has started."""
+        return self.kind in ("kill", "second_copy")
 
     @property
     def holds(self) -> bool:

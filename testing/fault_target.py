@@ -95,6 +95,14 @@ class FaultTarget(Generic[Added]):
         rule = FaultRule(self._selector, Action(kind="kill", after_work=after_work, seconds=seconds))
         return self._add(rule, program.program if isinstance(program, AsyncProgram) else program)
 
+    def second_copy(self) -> Added:
+        """Lets a second copy of the sender, a program of `klamm.run`, take over while the request is held.
+
+        The sender is removed from its group, as after a long stall. When the copy has nothing more to do, the request
+        goes on, so the sender continues with partitions that it no longer owns. The copy then gets SIGTERM.
+        """
+        return self._aim(Action(kind="second_copy"))
+
     def evict(self) -> Added:
         """Removes the client from its group just before the work. A request without a group stands for all groups."""
         return self._aim(Action(kind="evict"))

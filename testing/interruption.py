@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from ..deploy.control.fault import Fault
@@ -33,6 +33,8 @@ _ACK_SECONDS_MAX: Final = 5.0
 _ALONE_SECONDS: Final = 0.2
 """How long a broker that is about to be lost goes on without the others."""
 _IDLE_SECONDS: Final = 0.6
+_COPY_SECONDS_MAX: Final = 10.0
+"""How long a second copy may take to get partitions and do their work."""
 
 
 class Interruption(Fault):
@@ -83,16 +85,44 @@ class Interruption(Fault):
     def _kill(self, request: SeenRequest) -> None:
         if self._ended.wait(self.rule.action.seconds or 0):
             return
-        program = self._program or self._programs.sender_of(request)
-        if program is None:
-            raise ClusterStateError("no program is running that klamm.run has started")
-        program.crash(while_down=self.drop)
+        self._sender_of(request).crash(while_down=self.drop)
 
     def _evict(self, request: SeenRequest) -> None:
-        for group in self._groups_of(request):
-            clients = {member.client_id for member in Group(self._client, group).members()}
-            Group(self._client, group).evict(client=request.client if request.client in clients else None)
+        self._evict_sender(request)
         self.release()
+
+    def _second_copy(self, request: SeenRequest) -> None:
+        program, deadline = self._sender_of(request), monotonic() + _COPY_SECONDS_MAX
+
+        def has_read() -> bool:
+            ports = copy.ports()
+            return any(each.port in ports and not each.is_routine for each in self._client.requests("Fetch"))
+
+        # The copy may finish the work. The test must not look at the results before the old owner has added its own.
+        with self._pausing_waits():
+            self._evict_sender(request)
+            with program.second_copy() as copy:
+                poll(lambda: has_read() or not copy.is_running or self._ended.is_set(), deadline=deadline)
+                if not has_read() and not copy.has_finished:
+                    raise ClusterStateError(copy.with_output("the second copy has read no records."))
+                await_idle(self._client, deadline)
+                self.release()
+            await_idle(self._client, monotonic() + _IDLE_SECONDS * 2)
+
+    @contextlib.contextmanager
+    def _pausing_waits(self) -> Iterator[None]:
+        """The test's waits look at nothing during the block."""
+        is_over = threading.Event()
+
+        def check() -> None:
+            is_over.wait()
+
+        self._client.waits.checks.append(check)
+        try:
+            yield
+        finally:
+            self._client.waits.checks.remove(check)
+            is_over.set()
 
     def _rebalance(self, request: SeenRequest) -> None:
         """Begins a rebalance, and holds the request until a heartbeat has told the members. A quick test would
@@ -149,6 +179,16 @@ class Interruption(Fault):
         place = next(each for each in request.partitions if selector.selects(each.topic, each.partition))
         self._client.bad_records.write(place.topic, place.partition or 0, self.rule.action.record)
         self.release()
+
+    def _sender_of(self, request: SeenRequest) -> Program:
+        if (program := self._program or self._programs.sender_of(request)) is None:
+            raise ClusterStateError("no program is running that klamm.run has started")
+        return program
+
+    def _evict_sender(self, request: SeenRequest) -> None:
+        for group in self._groups_of(request):
+            clients = {member.client_id for member in Group(self._client, group).members()}
+            Group(self._client, group).evict(client=request.client if request.client in clients else None)
 
     def _groups_of(self, request: SeenRequest, *, with_queues: bool = True) -> list[str]:
         """Returns the groups that a request is about. A produce request names none, so it stands for all groups with

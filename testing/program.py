@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import signal
 import tempfile
+import textwrap
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +19,7 @@ from .waiting import WAIT_SECONDS_MAX, NotYet, Twin, Waits, awaitable
 
 CRASHES_IN_A_ROW_MAX: Final = 3
 _LAST_LINES: Final = 30
+_COPY_STOP_SECONDS_MAX: Final = 3.0
 
 Command = str | Sequence[str | os.PathLike[str]]
 
@@ -161,6 +164,29 @@ class Program:
                 self._changed.wait_for(lambda: self._tree is not tree, WAIT_SECONDS_MAX)
                 return
         while_down()
+
+    @contextlib.contextmanager
+    def second_copy(self) -> Iterator[Program]:
+        """For the fault `second_copy`: runs the same command during the block. Its output is added to this one's."""
+        copy = Program(
+            self._command,
+            env=self._env,
+            cwd=self._cwd,
+            restart=False,
+            waits=self._waits,
+            end_sessions=self._end_sessions,
+            fault_hits=self._fault_hits,
+        )
+        with contextlib.closing(copy):
+            copy.start()
+            try:
+                yield copy
+            finally:
+                with contextlib.suppress(WaitTimeoutError):
+                    copy.stop(timeout_s=_COPY_STOP_SECONDS_MAX)
+                with self._changed:
+                    if not self._is_closed:
+                        self._output.write(textwrap.indent(copy.output, "[second copy] ").encode())
 
     def ports(self) -> set[int]:
         """Returns the local ports of its TCP connections."""

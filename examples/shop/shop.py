@@ -17,6 +17,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 
 class Shop:
+    transactional_id = "shop"
+
     def __init__(self, servers, database):
         self.database = sqlite3.connect(database)
         self.database.execute("CREATE TABLE IF NOT EXISTS charges (order_id INTEGER, customer TEXT, cents INTEGER)")
@@ -31,7 +33,7 @@ class Shop:
         )
 
     def connect_producer(self, servers):
-        producer = Producer({"bootstrap.servers": servers, "transactional.id": "shop"})
+        producer = Producer({"bootstrap.servers": servers, "transactional.id": self.transactional_id})
         producer.list_topics("invoices")  # connects now; otherwise the next call waits for a timer of the client
         producer.init_transactions()  # aborts what an earlier process left unfinished
         return producer
@@ -41,10 +43,13 @@ class Shop:
         signal.signal(signal.SIGTERM, lambda *_: stopping.set())
         self.consumer.subscribe(["orders"])
         while not stopping.is_set():
-            message = self.consumer.poll(0.5)
-            if message is not None and not message.error():
+            for message in self.receive():
                 self.handle(message)
         self.consumer.close()
+
+    def receive(self):
+        message = self.consumer.poll(0.5)
+        return [] if message is None or message.error() else [message]
 
     def handle(self, message):
         order = self.parse(message)
@@ -75,8 +80,12 @@ class Shop:
         self.producer.begin_transaction()
         self.send_invoice(order)
         position = TopicPartition(message.topic(), message.partition(), message.offset() + 1)
-        self.producer.send_offsets_to_transaction([position], self.consumer.consumer_group_metadata())
+        self.producer.send_offsets_to_transaction([position], self.group_metadata())
         self.producer.commit_transaction()
+
+    def group_metadata(self):
+        """Lets Kafka refuse the transaction if the partition has gone to another copy of the shop."""
+        return self.consumer.consumer_group_metadata()
 
     def send_invoice(self, order):
         if order is not None:

@@ -33,7 +33,7 @@ class CommandRunner:
         began = monotonic()
         with tempfile.TemporaryDirectory(prefix="klamm-run-", ignore_cleanup_errors=True) as folder:
             try:
-                run = self._run(KitRun(trial, patience_s), folder)
+                run = self._run(KitRun(trial, patience_s, has_threads=False), folder)
             finally:
                 self._kit._reset()
         return replace(run, seconds=monotonic() - began)

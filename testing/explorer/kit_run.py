@@ -26,7 +26,9 @@ _IDLE_SECONDS_MAX: Final = 5.0
 class KitRun:
     """One run of a test. Call `begin` before the test, and `finish` before anything is cleaned up."""
 
-    def __init__(self, trial: Trial, patience_s: float | None) -> None:
+    def __init__(self, trial: Trial, patience_s: float | None, *, has_threads: bool = True) -> None:
+        """`has_threads` is False if the test and its services run in other processes."""
+        self._has_threads = has_threads
         self._trial = trial
         self._patience_s = patience_s
         self._kit: Kit | None = None
@@ -39,7 +41,8 @@ class KitRun:
     def begin(self, kit: Kit) -> None:
         """Adds the faults."""
         self._kit = kit
-        self._excepthook, threading.excepthook = threading.excepthook, self._note_thread_error
+        if self._has_threads:
+            self._excepthook, threading.excepthook = threading.excepthook, self._note_thread_error
         kit._client.waits.timeout_s_max = self._patience_s or math.inf
         kit._client.waits.checks.append(self._check_threads)
         kit._faults.are_all_optional = bool(self._trial)
@@ -82,6 +85,7 @@ class KitRun:
             brokers=len(kit.cluster.layout.brokers),
             seeded=tuple(bad_records.seeded),
             programs=_state_of_programs(kit),
+            program_names=tuple(each.name for each in kit._programs.all),
             program_ports=frozenset(port for each in kit._programs.all if not self._trial for port in each.ports()),
             crash="down" if is_down else "restarted" if crashed else None,
         )

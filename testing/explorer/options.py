@@ -19,6 +19,9 @@ DEFAULT_FAMILIES: Final = (
     "delay",
     "late",
     "kill",
+    "refusal_kill",
+    "second_copy",
+    "slow_partition",
     "evict",
     "rebalance",
     "kill_broker",
@@ -43,6 +46,8 @@ class Options:
     """The families that the user asked for by name."""
     clients: tuple[str, ...] = ()
     inputs: tuple[str, ...] = ()
+    keep_going: bool = False
+    share: bool = True
 
 
 def read_options(
@@ -56,6 +61,8 @@ def read_options(
     also: str | Iterable[str] = (),
     clients: str | Iterable[str] = (),
     inputs: str | Iterable[str] = (),
+    keep_going: bool = False,
+    share: bool = True,
     **unknown: object,
 ) -> Options:
     """Checks the arguments of the mark `klamm_explore`, or the options of `klamm check`.
@@ -71,6 +78,7 @@ def read_options(
         if not isinstance(number, int) or number < 0:
             raise ValueError(f"{name} must be a whole number that is not negative, not {number!r}")
     chosen, added, skipped = _families(only), _families(also), _families(skip)
+    skipped |= {"refusal_kill"} if skipped & {"refusal", "kill"} else set()
     families = ((chosen or frozenset(DEFAULT_FAMILIES)) | added) - skipped
     if not families:
         raise ValueError("no fault is left to try: all that were chosen are skipped")
@@ -83,6 +91,8 @@ def read_options(
         named=chosen | added,
         clients=_names(clients),
         inputs=_names(inputs),
+        keep_going=keep_going,
+        share=share,
     )
 
 

@@ -18,7 +18,7 @@ from ...faults.fault_rule import Action, FaultRule, Selector
 from ..bad_record import VALUES, BadRecord, BadRecordKind
 from .options import Options
 from .targets import Target, find_targets
-from .trial import REFUSAL, Cause, Run, Trial, family_of
+from .trial import MIXED, REFUSAL, Cause, Run, Trial, family_of, kind_of
 
 _LOSE_REQUEST: Final = Action(kind="lose_request")
 _LOSE_RESPONSE: Final = Action(kind="lose_response")
@@ -28,6 +28,8 @@ _KILL_BROKER: Final = Action(kind="kill_broker")
 _LOSE_BROKER: Final = Action(kind="lose_broker")
 _EVICT: Final = Action(kind="evict")
 _REBALANCE: Final = Action(kind="rebalance")
+_REFUSE: Final = Action(kind="error", error=REFUSAL)
+_SECOND_COPY: Final = Action(kind="second_copy")
 _SLOW: Final = Action(kind="delay", seconds=2.0, after_work=True)
 _NOT_LEADER: Final = Action(kind="error", error="NOT_LEADER_OR_FOLLOWER")
 _NOT_COORDINATOR: Final = Action(kind="error", error="NOT_COORDINATOR")
@@ -38,8 +40,9 @@ _LOADING: Final = Action(kind="error", error="COORDINATOR_LOAD_IN_PROGRESS", who
 _RANKS: Final[dict[str, dict[Action, float]]] = {
     "Produce": {
         _KILL: 2,
-        Action(kind="error", error=REFUSAL): 3,
+        _REFUSE: 3,
         _KILL_AFTER: 4,
+        _SECOND_COPY: 5,
         _LOSE_RESPONSE: 6,
         _EVICT: 6,
         _SLOW: 7,
@@ -57,6 +60,7 @@ _RANKS: Final[dict[str, dict[Action, float]]] = {
         _KILL_AFTER: 1.5,
         _EVICT: 2.5,
         _REBALANCE: 7,
+        _SECOND_COPY: 7.5,
         _LOSE_RESPONSE: 8,
         _LOSE_REQUEST: 9,
         _NOT_COORDINATOR: 10,
@@ -65,7 +69,14 @@ _RANKS: Final[dict[str, dict[Action, float]]] = {
         _KILL_BROKER: 13,
     },
     "EndTxn": {_KILL: 1, _KILL_AFTER: 2.5, _LOSE_RESPONSE: 6, _SLOW: 8, _NOT_COORDINATOR: 11, _KILL_BROKER: 13},
-    "TxnOffsetCommit": {_EVICT: 2.5, _KILL_AFTER: 7, _REBALANCE: 9, _LOSE_RESPONSE: 11, _NOT_COORDINATOR: 13},
+    "TxnOffsetCommit": {
+        _EVICT: 2.5,
+        _SECOND_COPY: 5,
+        _KILL_AFTER: 7,
+        _REBALANCE: 9,
+        _LOSE_RESPONSE: 11,
+        _NOT_COORDINATOR: 13,
+    },
     "AddOffsetsToTxn": {_LOSE_RESPONSE: 12},
     "AddPartitionsToTxn": {_LOSE_RESPONSE: 12},
     "InitProducerId": {_LOSE_RESPONSE: 12},
@@ -94,6 +105,10 @@ _BAD_RECORDS: Final[dict[BadRecordKind, float]] = {
 }
 _RANK_PER_OCCURRENCE: Final = 3.2
 _RANK_OF_RESTART_PAIRS: Final = 6.5
+_RANK_OF_REFUSAL_KILL: Final = 4.5
+_RANK_OF_SLOW_PARTITION: Final = 5.0
+_SLOW_PARTITIONS_MAX: Final = 3
+_NEED_RESTARTS: Final = ("kill", "refusal_kill", "second_copy")
 _NEED_SEVERAL_BROKERS: Final = ("kill_broker", "move_leader", "move_coordinator")
 _COMMIT_WAIT_SECONDS_MAX: Final = 6.0
 """Clients commit automatically every five seconds."""
@@ -114,17 +129,23 @@ def make_plan(baselines: Sequence[Run], options: Options) -> Plan:
     options = replace(options, inputs=options.inputs or guessed)
     targets = find_targets([run.requests for run in baselines], options.clients, options.inputs)
     impossible = _impossible_families(baselines[-1], targets, options)
+    allowed = options.families - impossible.keys()
+    may_kill = "kill" not in impossible and ("kill" in allowed or "slow_partition" in options.named)
     ranked = [
         *(each for target in targets for each in _faults_at(target, baselines[-1])),
+        *(each for target in targets for each in _slow_partitions(target, baselines[-1], may_kill)),
         *_bad_records(baselines, options),
         *_restart_pairs(targets),
     ]
-    allowed = options.families - impossible.keys()
-    ranked = sorted((each for each in ranked if allowed.issuperset(map(family_of, each[1]))), key=lambda each: each[0])
+    ranked = sorted((each for each in ranked if allowed >= _families(each[1])), key=lambda each: each[0])
     trials = dict.fromkeys([*(trial for _, trial in ranked), *_mixtures(ranked, options)])
     notes = dict.fromkeys(note for family, note in impossible.items() if family in options.families and note)
     notes |= {f"Writes to {topic!r} were not hit: they come from the test, and no program.": None for topic in guessed}
     return Plan(tuple(trials), tuple(notes))
+
+
+def _families(trial: Trial) -> set[str]:
+    return set(map(family_of, trial)) if kind_of(trial) == MIXED else {kind_of(trial)}
 
 
 def _inputs_of(baselines: Sequence[Run]) -> tuple[str, ...]:
@@ -149,11 +170,14 @@ def _impossible_families(baseline: Run, targets: Sequence[Target], options: Opti
     apis = {target.api for target in targets}
     found: dict[str, str] = {}
     if baseline.programs == "none":
-        found["kill"] = "No program was killed: the kit runs none that it may restart."
+        found |= dict.fromkeys(
+            _NEED_RESTARTS, "No program was killed or copied: the kit runs none that it may restart."
+        )
     elif baseline.programs == "finished" and not apis & {"Fetch", "ShareFetch"} and "kill" not in options.named:
-        found["kill"] = "No program was killed: one that only writes and then ends may have no way to resume."
+        note = "No program was killed: one that only writes and then ends may have no way to resume."
+        found |= dict.fromkeys(_NEED_RESTARTS, note)
     if not apis & {"JoinGroup", "ConsumerGroupHeartbeat"}:
-        found |= dict.fromkeys(("evict", "rebalance"), "")
+        found |= dict.fromkeys(("evict", "rebalance", "second_copy"), "")
     if baseline.brokers < 2:
         found |= dict.fromkeys(_NEED_SEVERAL_BROKERS, "No broker was killed and no leader moved: there is one broker.")
     return found
@@ -166,6 +190,8 @@ def _faults_at(target: Target, baseline: Run) -> Iterator[tuple[float, Trial]]:
             ranks |= _WITHOUT_IDEMPOTENCE
         if any(request.acks in (0, 1) for request in target.requests):
             ranks |= _WITHOUT_ALL_ACKS
+        if target.requests[0].transactional_id is not None:
+            del ranks[_SECOND_COPY]  # the copy would only wait for the offsets of the open transaction
     for action, rank in ranks.items():
         for place, nth in enumerate(target.occurrences()):
             is_unwritten = target.api == "Produce" and action == _KILL
@@ -173,7 +199,29 @@ def _faults_at(target: Target, baseline: Run) -> Iterator[tuple[float, Trial]]:
             # In a topic that holds state, a later write replaces a lost one, so only the loss of the last write shows.
             is_last_refusal = action.error == REFUSAL and nth == len(target.requests)
             later = min(place, 0.25) if is_last_refusal else place
-            yield rank + later * _RANK_PER_OCCURRENCE, (FaultRule(replace(target.selector, nth=nth), chosen),)
+            rule = FaultRule(replace(target.selector, nth=nth), chosen)
+            yield rank + later * _RANK_PER_OCCURRENCE, (rule,)
+            if action == _REFUSE:
+                # The next write may be the program's own retry of a record that by now it has only in memory.
+                kill = replace(_KILL, seconds=_seconds_to_commit(target, nth, baseline))
+                pair = (rule, FaultRule(replace(target.selector, nth=nth + 1), kill))
+                yield _RANK_OF_REFUSAL_KILL + later * _RANK_PER_OCCURRENCE, pair
+
+
+def _slow_partitions(target: Target, baseline: Run, may_kill: bool) -> Iterator[tuple[float, Trial]]:
+    """Returns faults that let the records of a topic's other partitions overtake those of one."""
+    if target.api not in ("Fetch", "Produce"):
+        return
+    parts = (each for request in target.requests for each in request.partitions)
+    used = {each.partition or 0 for each in parts if each.records and target.selector.selects(each.topic, None)}
+    for place, partition in enumerate(sorted(used)[:_SLOW_PARTITIONS_MAX] if len(used) > 1 else ()):
+        rank, selector = _RANK_OF_SLOW_PARTITION + place, replace(target.selector, partition=partition)
+        if baseline.brokers > 1:
+            yield rank, (FaultRule(replace(selector, times=2), Action(kind="delay", seconds=2.0)),)
+        elif target.api == "Fetch":  # a delay would hold up all partitions of the only broker
+            yield rank, (FaultRule(replace(selector, times=4), _NOT_LEADER),)
+        if target.api == "Produce" and may_kill:  # it may commit what the faster partitions have acknowledged
+            yield rank - 0.5, (FaultRule(selector, replace(_KILL, seconds=_seconds_to_commit(target, 1, baseline))),)
 
 
 def _seconds_to_commit(target: Target, nth: int, baseline: Run) -> float:

@@ -6,13 +6,14 @@ pytest has no public way to do that. This follows pytest-rerunfailures, which ca
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import re
 import sysconfig
 import traceback
 from collections.abc import Generator
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import pytest
 from _pytest.runner import runtestprotocol
@@ -20,10 +21,12 @@ from _pytest.runner import runtestprotocol
 from ...deploy.machine.polling import monotonic
 from ..delivery_checks import DeliveryError
 from ..program import ProgramError
+from .board import Board
 from .kit_run import KitRun
 from .options import Options
-from .report import finding_lines, headline, run_line, summary_lines
-from .search import Exploration, Finding, explore
+from .progress import Progress
+from .report import findings_lines, headline, run_line, summary_lines
+from .search import Exploration, explore, help_explore
 from .trial import Failure, FailureKind, Run, Trial
 from .verdict import compare
 
@@ -33,24 +36,35 @@ _READING_ERRORS: Final = (LookupError, ValueError, TypeError, AttributeError, Ar
 
 
 def explore_item(
-    item: pytest.Item, nextitem: pytest.Item | None, options: Options, timeout: Any
+    item: pytest.Item, nextitem: pytest.Item | None, options: Options, timeout: Any, board: Board | None
 ) -> tuple[list[pytest.TestReport], list[str]]:
     """Returns the reports of the run that matters, and the summary. `timeout` is that of pytest-timeout, or None."""
-    runner = _ItemRunner(item, timeout)
-    item.config.pluginmanager.register(runner)
-    try:
-        exploration = explore(runner, options)
-    finally:
-        item.config.pluginmanager.unregister(runner)
-    reports: list[pytest.TestReport] = (
-        exploration.finding.run if exploration.finding else exploration.baseline
-    ).details
+    cache, key = getattr(item.config, "cache", None), f"klamm/explorer/{key_of(item)}"
+    progress = None if cache is None else Progress.read(cache.get(key, {}))
+    with _ItemRunner(item, timeout) as runner, board.own() if board else contextlib.nullcontext():
+        exploration = explore(runner, options, progress=progress, board=board)
+    if cache is not None and exploration.progress is not None:
+        cache.set(key, asdict(exploration.progress))
+    first = next((each.run.details for each in exploration.findings if each.run.details), None)
+    reports: list[pytest.TestReport] = first or exploration.baseline.details
     lines = _describe(reports, exploration, is_verbose=item.config.getoption("verbose") > 1)
     # The runs have kept the fixtures of wider scopes. Those that the next test does not need end now.
     rest = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), "teardown")
     if rest.excinfo is not None:
         reports[-1] = pytest.TestReport.from_item_and_call(item, rest)
     return reports, lines
+
+
+def help_with_item(item: pytest.Item, options: Options, timeout: Any, board: Board, name: str) -> None:
+    """Runs trials for the worker that has this test. It is that worker which reports them."""
+    with _ItemRunner(item, timeout) as runner:
+        help_explore(runner, options, board, name)
+    pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(None), "teardown")
+
+
+def key_of(item: pytest.Item) -> str:
+    """Returns a name for the test that is fit for a file."""
+    return hashlib.sha256(item.nodeid.encode()).hexdigest()[:32]
 
 
 class _ItemRunner:
@@ -64,10 +78,17 @@ class _ItemRunner:
         self._failures: list[Failure] = []
         self._operands: tuple[object, object] | None = None
 
+    def __enter__(self) -> Self:
+        self._item.config.pluginmanager.register(self)
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._item.config.pluginmanager.unregister(self)
+
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
         item: Any = self._item
         self._kit_run, self._failures, self._operands = KitRun(trial, patience_s), [], None
-        if self._timeout is not None and not self._timeout.func_only:
+        if is_timed := self._timeout is not None and not self._timeout.func_only:
             item.ihook.pytest_timeout_cancel_timer(item=item)
             item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
         item._report_sections.clear()
@@ -76,6 +97,8 @@ class _ItemRunner:
             reports = runtestprotocol(item, log=False, nextitem=item.parent)
         finally:
             run = self._kit_run.finish()
+            if is_timed:  # waiting for other workers is not the test's time
+                item.ihook.pytest_timeout_cancel_timer(item=item)
         if item.__dict__.pop("_instance", None) is not None:
             item._obj = None  # a test in a class gets a new instance, too
         failures = [*self._failures, *([run.failure] if run.failure else [])]
@@ -156,18 +179,18 @@ def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_
     if exploration.baseline.is_skipped:
         return []
     lines = summary_lines(exploration)
-    if finding := exploration.finding:
-        lines[1:1] = finding_lines(finding)
-        _add_finding(report, finding)
+    if exploration.findings:
+        lines[1:1] = findings_lines(exploration)
+        _add_findings(report, exploration)
     if is_verbose:
         lines += [run_line(trial, run) for trial, run in exploration.runs]
     return lines
 
 
-def _add_finding(report: pytest.TestReport, finding: Finding) -> None:
+def _add_findings(report: pytest.TestReport, exploration: Exploration) -> None:
     """Puts the cause below the traceback, and into the line of pytest's short summary."""
-    text = "\n".join(finding_lines(finding))
-    if not report.failed and not hasattr(report, "wasxfail"):  # only the requests show the loss
+    text, finding = "\n".join(findings_lines(exploration)), exploration.findings[0]
+    if not report.failed and not hasattr(report, "wasxfail"):  # only the requests, or another worker, have shown it
         report.outcome, report.longrepr = "failed", headline(finding.run)
     longrepr: Any = report.longrepr
     if not hasattr(longrepr, "addsection"):

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
+from typing import Final
 
 from ...client.operations.wording import count_of
 from .search import Exploration, Finding
-from .trial import Cause, Run, Trial, family_of
+from .trial import Cause, Run, Trial, family_of, kind_of
 
 Spelling = Callable[[Cause], str]
 """Writes a fault for the user."""
+_HINTS: Final = {
+    "bad_record": "If your program can never get such a record, skip the kind bad_record.",
+    "second_copy": "If two copies of your program can never run at once, skip the kind second_copy.",
+}
 
 
 def as_code(cause: Cause) -> str:
@@ -33,8 +38,14 @@ def finding_lines(finding: Finding, spell: Spelling = as_code) -> list[str]:
     lines += ["Smallest cause:", *(f"    {spell(cause)}" for cause in finding.cause)]
     timing = "" if finding.failures == finding.attempts else " Timing plays a part, too."
     lines.append(f"With it, {finding.failures} of {count_of(finding.attempts, 'run')} failed.{timing}")
-    if any(family_of(cause) == "bad_record" for cause in finding.cause):
-        lines.append("If your program can never get such a record, skip the kind bad_record.")
+    return [*lines, *(hint for family, hint in _HINTS.items() if family in map(family_of, finding.cause))]
+
+
+def findings_lines(exploration: Exploration, spell: Spelling = as_code) -> list[str]:
+    """Lists all findings."""
+    lines = [line for finding in exploration.findings for line in finding_lines(finding, spell)]
+    if exploration.was_shared and any(not each.cause or each.failures < each.attempts for each in exploration.findings):
+        lines.append("Several workers ran the test at once, which fails if it uses a fixed file or port.")
     return lines
 
 
@@ -42,12 +53,13 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
     """Says what was tried, and what was not."""
     runs = [(trial, run) for trial, run in exploration.runs if trial]
     unfired = [trial for trial, run in runs if not run.fired]
-    verdict = "nothing found" if exploration.finding is None else "found a failure"
+    found = len(exploration.findings)
+    verdict = "nothing found" if not found else "found a failure" if found == 1 else f"found {found} causes of failures"
     excuses = sum(run.excuse is not None for _, run in runs)
     lines = [f"{verdict} in {count_of(len(exploration.runs), 'run')} ({exploration.seconds:.0f} s), {excuses} excused"]
     if tried := dict.fromkeys(trial for trial, run in runs if run.fired):
         lines.append(f"Tried: {_by_family(tried)}.")
-    elif exploration.finding is None and not exploration.left_out:
+    elif not found and not exploration.plan:
         lines.append(
             "No fault was tried."
             if len(exploration.runs) == 1
@@ -55,8 +67,7 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
         )
     if unfired:
         lines.append(f"Hit no request, or could not be carried out: {_by_family(unfired)}.")
-    if exploration.left_out:
-        lines.append(f"Left out, because the budget was spent: {_by_family(exploration.left_out)}.")
+    lines += _coverage_lines(exploration)
     excused: dict[str, list[tuple[Trial, Run]]] = {}
     for trial, run in runs:
         if run.excuse:
@@ -65,7 +76,20 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
         trial, run = each[0]
         lines.append(f"Excused: {count_of(len(each), 'run')}, because {excuse}. The first:")
         lines.append(f"    {_spelled(trial, spell)} -> {headline(run)}")
-    return [*lines, *(exploration.notes if exploration.finding is None else ())]
+    return [*lines, *(() if found else exploration.notes)]
+
+
+def _coverage_lines(exploration: Exploration) -> list[str]:
+    plan, tried = exploration.plan, exploration.tried.keys()
+    if not plan:
+        return []
+    covered = tried | exploration.earlier
+    line = f"Covered: {len(tried)} of {count_of(len(plan), 'run')} in the plan ({100 * len(tried) // len(plan)}%)"
+    if exploration.earlier:
+        line += f"; with earlier searches, {len(covered)} ({100 * len(covered) // len(plan)}%)"
+    left_out = [trial for trial in plan if trial not in covered]
+    reason = "after the failure" if exploration.findings else "because the budget was spent"
+    return [f"{line}.", *([f"Left out, {reason}: {_by_family(left_out)}."] if left_out else [])]
 
 
 def run_line(trial: Trial, run: Run, spell: Spelling = as_code) -> str:
@@ -85,5 +109,5 @@ def _spelled(trial: Trial, spell: Spelling) -> str:
 
 
 def _by_family(trials: Iterable[Trial]) -> str:
-    counts = Counter(family_of(trial[0]) if len(trial) == 1 else "mixed" for trial in trials)
+    counts = Counter(map(kind_of, trials))
     return ", ".join(f"{count} {family}" for family, count in counts.items())

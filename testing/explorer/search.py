@@ -8,13 +8,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
+from ...deploy.machine.polling import pause
 from ...faults.fault_rule import FaultRule
+from .board import Board, Work
 from .options import Options
 from .plan import make_plan
-from .trial import Run, Trial
+from .progress import Progress
+from .trial import Cause, Run, Trial
 from .verdict import Norm, judged
 
 _BASELINES: Final = 2
@@ -38,6 +42,7 @@ class Finding:
     cause: Trial
     """Empty if the test failed without any fault."""
     run: Run
+    """It has no `details` if only a helper has seen the failure."""
     failures: int = 1
     attempts: int = 1
 
@@ -47,62 +52,153 @@ class Exploration:
     """What was tried, and what was found."""
 
     runs: list[tuple[Trial, Run]] = field(default_factory=list)
-    """All runs in their order, without their requests and details."""
+    """The runs of all workers, without their requests and details."""
+    seconds: float = 0.0
+    """The time that the owner's runs took."""
     baseline: Run = field(default_factory=Run)
     """The last run without faults."""
-    finding: Finding | None = None
-    left_out: tuple[Trial, ...] = ()
-    """The trials that did not fit into the budget."""
+    findings: list[Finding] = field(default_factory=list)
+    plan: tuple[Trial, ...] = ()
+    tried: dict[Trial, bool] = field(default_factory=dict)
+    """The trials of the plan that have run, each with True if it has failed."""
+    earlier: frozenset[Trial] = frozenset()
+    """The trials that have passed in earlier searches."""
+    progress: Progress | None = None
+    """Where the next search can resume. None if no plan was made."""
+    was_shared: bool = False
     notes: tuple[str, ...] = ()
 
-    @property
-    def seconds(self) -> float:
-        """The time that all runs took."""
-        return sum(run.seconds for _, run in self.runs)
+
+def explore(
+    runner: Runner,
+    options: Options,
+    *,
+    progress: Progress | None = None,
+    board: Board | None = None,
+    on_run: Callable[[Trial, Run], None] = lambda trial, run: None,
+) -> Exploration:
+    """Searches until a run fails, the budget is spent, or all trials have passed.
+
+    `progress` is that of the last search. The caller owns the `board`, at which others may call `help_explore`.
+    """
+    return _Search(runner, options, board, on_run).explore(progress or Progress())
 
 
-def explore(runner: Runner, options: Options, on_run: Callable[[Trial, Run], None] | None = None) -> Exploration:
-    """Searches until a run fails, the budget is spent, or all trials have passed."""
-    return _Search(runner, options, on_run).explore()
+def help_explore(runner: Runner, options: Options, board: Board, name: str) -> None:
+    """Runs trials of another worker's search until none is left."""
+    with board.join(name):
+        # The first run warms the cluster up. If it fails, the test does not work here, and faults would prove nothing.
+        trial: Trial = ()
+        if (run := runner(trial, None)).failure:
+            return
+        results = [(trial, run)]
+        while board.is_open:
+            with board.edit() as work:
+                work.done += [(trial, _summarized(run)) for trial, run in results]
+                if not options.keep_going and any(run.has_failed for _, run in results):
+                    work.waiting.clear()
+                trial = work.waiting.pop(0) if work.waiting else ()
+            results = []
+            if work.norm is None:
+                pause(0.05)
+            elif trial:
+                results = [(trial, judged(runner(trial, None), work.norm))]
+            else:
+                return
 
 
 class _Search:
-    def __init__(self, runner: Runner, options: Options, on_run: Callable[[Trial, Run], None] | None) -> None:
-        self._on_run = on_run
+    def __init__(
+        self, runner: Runner, options: Options, board: Board | None, on_run: Callable[[Trial, Run], None]
+    ) -> None:
+        self._runner, self._options, self._board, self._on_run = runner, options, board, on_run
+        work = Work()
+        self._edit = board.edit if board else lambda: nullcontext(work)
         self._norm: Norm | None = None
-        self._runner = runner
-        self._options = options
         self._result = Exploration()
 
-    def explore(self) -> Exploration:
+    def explore(self, progress: Progress) -> Exploration:
         result = self._result
         baselines: list[Run] = []
         while len(baselines) < _BASELINES:
             run = result.baseline = self._run(())
             baselines.append(run)
             if run.failure and not run.is_skipped:
-                result.finding = Finding((), run, attempts=len(baselines))
+                result.findings = [Finding((), run, attempts=len(baselines))]
             if run.failure or not (self._options.seconds and self._options.runs):
-                return result
-        self._norm = Norm.of(baselines)
-        plan = make_plan(baselines, self._options)
-        result.notes = plan.notes
-        for done, trial in enumerate(plan.trials):
-            if done >= self._options.runs or result.seconds >= self._options.seconds:
-                result.left_out = plan.trials[done:]
                 break
-            if (run := self._run(trial)).has_failed:
-                result.finding = self._repeat(self._shrink(Finding(run.fired, run)))
-                break
+        else:
+            self._search(baselines, progress.for_programs(baselines))
+        result.was_shared = self._board is not None and self._board.had_helpers
         return result
+
+    def _search(self, baselines: list[Run], progress: Progress) -> None:
+        result, options = self._result, self._options
+        plan = make_plan(baselines, options)
+        result.plan, result.notes, result.earlier = plan.trials, plan.notes, progress.passed_of(plan.trials)
+        first, rest = progress.order(plan.trials)
+        self._norm = Norm.of(baselines)
+        with self._edit() as work:
+            work.norm, work.waiting = self._norm, [*first, *rest][: int(min(options.runs, len(plan.trials)))]
+        spent_s = result.seconds  # the time for shrinking and repeating is not part of the budget
+        while trial := self._take(only=first if spent_s >= options.seconds else None):
+            run = self._run(trial)
+            spent_s += run.seconds
+            self._note(trial, run)
+        self._end_helpers()
+        self._collect()
+        result.progress = progress.after(plan.trials, result.tried)
+
+    def _take(self, only: list[Trial] | None) -> Trial:
+        """Returns the next trial, or an empty one at the end. Those that are no longer wanted leave the board."""
+        self._collect()
+        with self._edit() as work:
+            work.waiting = [
+                each for each in work.waiting if (only is None or each in only) and not self._is_known(each)
+            ]
+            return work.waiting.pop(0) if work.waiting else ()
+
+    def _collect(self) -> None:
+        with self._edit() as work:
+            done, work.done = work.done, []
+        for trial, run in done:
+            self._record(trial, run)
+        for trial, run in done:
+            if trial:
+                self._note(trial, run)
+
+    def _end_helpers(self) -> None:
+        with self._edit() as work:
+            work.waiting.clear()
+        if self._board is not None:
+            self._board.await_helpers()
+
+    def _note(self, trial: Trial, run: Run) -> None:
+        findings = self._result.findings
+        self._result.tried[trial] = run.has_failed
+        if not run.has_failed or self._is_known(run.fired) or (findings and not self._options.keep_going):
+            return
+        if not self._options.keep_going:
+            self._end_helpers()
+        finding = self._shrink(Finding(run.fired, run))
+        if not self._is_known(finding.cause):
+            findings.append(finding if findings else self._repeat(finding))
+
+    def _is_known(self, trial: Trial) -> bool:
+        """True if the trial has the cause of a finding in it, even if it hits another request of the same kind."""
+        shapes = set(map(_shape, trial))
+        return any(shapes.issuperset(map(_shape, each.cause)) for each in self._result.findings)
 
     def _run(self, trial: Trial, patience_s: float | None = None) -> Run:
         run = self._runner(trial, patience_s)
         run = run if self._norm is None else judged(run, self._norm)
-        if self._on_run is not None:
-            self._on_run(trial, run)
-        self._result.runs.append((trial, replace(run, requests=(), details=None)))
+        self._result.seconds += run.seconds
+        self._record(trial, run)
         return run
+
+    def _record(self, trial: Trial, run: Run) -> None:
+        self._result.runs.append((trial, _summarized(run)))
+        self._on_run(trial, run)
 
     def _shrink(self, finding: Finding) -> Finding:
         deadline = self._result.seconds + _SHRINK_SECONDS_MAX
@@ -121,7 +217,10 @@ class _Search:
         """Counts how often the cause makes the test fail."""
         deadline = self._result.seconds + _REPEAT_SECONDS_MAX
         while finding.attempts <= _REPEATS_MAX and self._result.seconds < deadline:
-            finding.failures += self._run(finding.cause, self._patience(finding)).has_failed
+            run = self._run(finding.cause, self._patience(finding))
+            if run.has_failed and finding.run.details is None:
+                finding.run = run
+            finding.failures += run.has_failed
             finding.attempts += 1
         return finding
 
@@ -135,8 +234,18 @@ class _Search:
         return math.ceil(_PATIENCE_SECONDS_MIN + 1.5 * longest)  # whole seconds, for the message
 
 
+def _summarized(run: Run) -> Run:
+    return replace(run, requests=(), details=None)
+
+
 def _is_timeout(run: Run) -> bool:
     return run.failure is not None and run.failure.kind == "timeout"
+
+
+def _shape(cause: Cause) -> Cause:
+    if isinstance(cause, FaultRule):
+        return FaultRule(replace(cause.selector, nth=1), replace(cause.action, seconds=None))
+    return cause
 
 
 def _smaller(trial: Trial) -> Iterator[Trial]:

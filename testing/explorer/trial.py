@@ -15,6 +15,7 @@ Trial = tuple[Cause, ...]
 
 REFUSAL: Final = "UNKNOWN_SERVER_ERROR"
 """An error that clients do not retry, and that does not blame the record."""
+MIXED: Final = "mixed"
 
 FailureKind = Literal[
     "assertion", "lost", "doubled", "surplus", "timeout", "crash", "client_error", "test_error", "skip", "unknown"
@@ -51,6 +52,7 @@ class Run:
     """The topics that the test wrote to through the kit."""
     programs: Literal["none", "finished", "running"] = "none"
     """The state in which the test left the programs that are restarted after a crash."""
+    program_names: tuple[str, ...] = ()
     program_ports: frozenset[int] = frozenset()
     """The ports of the connections that programs had at the end. They tell their requests from those of the test."""
     crash: Literal["restarted", "down"] | None = None
@@ -73,6 +75,14 @@ def family_of(cause: Cause) -> str:
     """The name by which a user chooses or skips this fault."""
     if isinstance(cause, BadRecord):
         return "bad_record" if cause.kind in VALUES else f"{cause.kind}_record"
+    if cause.selector.partition is not None:
+        return "slow_partition"
     if cause.action.kind == "lose_broker":
         return "kill_broker"
     return "refusal" if cause.action.error == REFUSAL else cause.action.kind
+
+
+def kind_of(trial: Trial) -> str:
+    """The family of a trial as a whole."""
+    families = tuple(map(family_of, trial))
+    return families[0] if len(trial) == 1 else "refusal_kill" if families == ("refusal", "kill") else MIXED

@@ -81,6 +81,18 @@ def test_loses_what_a_fixture_checks(klamm, mails):
     mails += [] if None in rows else rows
     assert rows == [1, 2, 3]
 """
+SHARED = """
+import os, pathlib, pytest
+from klamm.client import Consumer
+
+@pytest.mark.klamm_explore(only="bad_record", runs=3)
+def test_shared(klamm):
+    pathlib.Path("worker-" + os.environ.get("PYTEST_XDIST_WORKER", "none")).touch()
+    klamm.wait_until(lambda: len(list(pathlib.Path().glob("worker-*"))) > 1)
+    klamm.topic("orders").seed([1])
+    with Consumer("orders", bootstrap_servers=klamm.grpc_bootstrap_servers, auto_offset_reset="earliest") as consumer:
+        next(consumer)
+"""
 PRODUCER = """
 import os, sys, confluent_kafka as kafka
 producer = kafka.Producer({"bootstrap.servers": os.environ["BROKERS"]})
@@ -108,6 +120,34 @@ def test_the_shop_passes_its_tests() -> None:
 
 def test_the_shop_fails_with_a_planted_bug() -> None:
     assert "has 2 charges" in run_pytest("-k", "crash_before", cwd=SHOP, SHOP_BUG="double_charge")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("bug", "cause"), [("retry_from_memory", ".kill("), ("no_fencing", ".second_copy("), ("highest_id", "partition=")]
+)
+def test_the_explorer_finds_a_planted_bug(bug: str, cause: str) -> None:
+    output = run_pytest("-m", "klamm_explore", "--klamm-brokers", "3", cwd=SHOP, SHOP_BUG=bug)
+    assert cause in output.partition("Smallest cause:\n")[2].partition("With it")[0], output
+
+
+@pytest.mark.full
+def test_workers_share_a_plan_and_the_next_search_resumes(tmp_path: Path) -> None:
+    (tmp_path / "test_shared.py").write_text(SHARED)
+    command = (sys.executable, "-m", "pytest", "-p", "klamm.testing.pytest_plugin", "-p", "xdist.plugin")
+    first = run(*command, "--klamm-brokers", "1", "-n", "2", cwd=tmp_path).stdout
+    assert "1 passed" in first and "Covered: 3 of 4" in first, first
+    assert "with earlier searches, 4 (100%)" in run(*command, "--klamm-brokers", "1", cwd=tmp_path).stdout
+
+
+@pytest.mark.full
+def test_check_shares_its_plan_lists_each_cause_and_resumes(tmp_path: Path) -> None:
+    (tmp_path / "producer.py").write_text(PRODUCER)
+    options = "--brokers 1 --env BROKERS --topic invoices --seeds 0 --only lose_response --only error --resume progress"
+    klamm, test = Path(sys.executable).with_name("klamm"), ("--", sys.executable, "producer.py")
+    first = run(klamm, "check", *options.split(), "--keep-going", "--workers", "2", *test, cwd=tmp_path)
+    assert first.returncode == 3 and first.stdout.count("Smallest cause:") == 2, first
+    assert "with earlier searches" in run(klamm, "check", *options.split(), *test, cwd=tmp_path).stdout
 
 
 @pytest.mark.full

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import json
+import threading
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import asdict, replace
+from pathlib import Path
 from typing import Any
 
 import pytest
 from klamm.faults.seen_request import SeenPartition, SeenRequest
 from klamm.testing.bad_record import VALUES, BadRecord
+from klamm.testing.explorer.board import Board
 from klamm.testing.explorer.options import read_options
 from klamm.testing.explorer.plan import make_plan
+from klamm.testing.explorer.progress import Progress
 from klamm.testing.explorer.report import finding_lines, summary_lines
-from klamm.testing.explorer.search import explore
-from klamm.testing.explorer.trial import Failure, FailureKind, Run, Trial, family_of
+from klamm.testing.explorer.search import explore, help_explore
+from klamm.testing.explorer.trial import Failure, FailureKind, Run, Trial, family_of, kind_of
 
 
 def request(api: str, topic: str | None = None, *, at: float = 0.0, **fields: Any) -> SeenRequest:
@@ -144,7 +149,7 @@ def test_wrong_options_are_explained(options: dict[str, Any], message: str) -> N
 
 
 def test_a_failure_is_shrunk_and_repeated() -> None:
-    finding = explore(failing(has("lose_response")), read_options()).finding
+    finding = explore(failing(has("lose_response")), read_options()).findings[0]
     assert finding_lines(finding) == [
         "order 7 has 2 invoices",
         "Smallest cause:",
@@ -154,7 +159,7 @@ def test_a_failure_is_shrunk_and_repeated() -> None:
 
 
 def test_a_mixture_is_shrunk_to_the_faults_that_it_needs() -> None:
-    finding = explore(failing(has("kill", "lose_response")), read_options(runs=500, seeds=50)).finding
+    finding = explore(failing(has("kill", "lose_response")), read_options(runs=500, seeds=50)).findings[0]
     assert sorted(map(family_of, finding.cause)) == ["kill", "lose_response"]
 
 
@@ -166,11 +171,11 @@ def test_the_full_timeout_is_waited_for_once() -> None:
 def test_a_failure_without_faults_is_reported_as_such() -> None:
     exploration = explore(failing(lambda trial: True), read_options())
     assert len(exploration.runs) == 1
-    assert "fails without any fault" in finding_lines(exploration.finding)[1]
+    assert "fails without any fault" in finding_lines(exploration.findings[0])[1]
 
 
 def test_a_failure_whose_fault_hit_nothing_is_not_blamed_on_it() -> None:
-    finding = explore(lambda trial, _: replace(failing(bool)(trial, None), fired=()), read_options()).finding
+    finding = explore(lambda trial, _: replace(failing(bool)(trial, None), fired=()), read_options()).findings[0]
     assert "passed at first" in finding_lines(finding)[1]
 
 
@@ -187,12 +192,88 @@ def test_a_failure_whose_fault_hit_nothing_is_not_blamed_on_it() -> None:
 )
 def test_failures_that_a_correct_program_may_cause_do_not_count(family: str, kind: FailureKind, counts: bool) -> None:
     exploration = explore(failing(has(family), kind), read_options(only=family))
-    assert (exploration.finding is not None) == counts
+    assert bool(exploration.findings) == counts
     assert any(line.startswith("Excused") for line in summary_lines(exploration)) != counts
 
 
-@pytest.mark.parametrize("budget", [{"runs": 3}, {"seconds": 5}])
-def test_the_summary_says_what_the_budget_left_out(budget: dict[str, int]) -> None:
-    lines = summary_lines(explore(failing(lambda trial: False), read_options(**budget)))
-    assert lines[:2] == ["nothing found in 5 runs (5 s), 0 excused", "Tried: 1 lose_response, 2 kill."]
-    assert lines[2].startswith("Left out, because the budget was spent: ")
+def test_the_summary_says_what_share_of_the_plan_was_tried() -> None:
+    exploration = explore(failing(lambda trial: False), read_options(runs=3))
+    lines, size = summary_lines(exploration), len(exploration.plan)
+    assert lines[:2] == ["nothing found in 5 runs (5 s), 0 excused", "Tried: 1 lose_response, 1 kill, 1 evict."]
+    assert lines[2] == f"Covered: 3 of {size} runs in the plan ({300 // size}%)."
+    assert lines[3].startswith("Left out, because the budget was spent: ")
+
+
+def test_one_fault_of_each_kind_is_tried_whatever_the_clock_says() -> None:
+    exploration = explore(failing(lambda trial: False), read_options(seconds=0.1))
+    assert sorted(map(kind_of, exploration.tried)) == sorted(set(map(kind_of, exploration.plan)) - {"mixed"})
+
+
+def test_searches_resume_until_the_plan_is_covered_and_then_begin_again() -> None:
+    progress, tried = Progress(), []
+    for _ in range(4):
+        exploration = explore(
+            failing(lambda trial: False), read_options(only="late", seeds=0, runs=1), progress=progress
+        )
+        progress = Progress.read(json.loads(json.dumps(asdict(exploration.progress))))
+        tried += [rule.selector.nth for (rule,) in exploration.tried]
+    assert tried == [3, 1, 5, 3]
+
+
+def test_a_fault_that_has_failed_is_tried_first_and_other_programs_start_over() -> None:
+    test = failing(has("late"))
+    first = explore(test, read_options())
+    again = explore(test, read_options(), progress=first.progress)
+    assert len(first.tried) > 1 and list(again.tried.values()) == [True]
+    other = explore(lambda *run: replace(test(*run), program_names=("new",)), read_options(), progress=first.progress)
+    assert other.tried == first.tried
+
+
+def test_a_search_that_keeps_going_lists_each_cause_once() -> None:
+    test = failing(lambda trial: has("late")(trial) or has("move_coordinator")(trial))
+    exploration = explore(test, read_options(keep_going=True, runs=500))
+    assert sorted(kind_of(each.cause) for each in exploration.findings) == ["late", "move_coordinator"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fails_at_helper", [False, True])
+def test_workers_share_a_plan_and_a_failure_that_only_a_helper_sees_counts(
+    tmp_path: Path, fails_at_helper: bool
+) -> None:
+    board, options, has_helped = Board(tmp_path), read_options(only="late", seeds=0), threading.Event()
+
+    def as_helper(trial: Trial, patience_s: float | None) -> Run:
+        if trial:
+            has_helped.set()
+        return failing(lambda trial: bool(trial) and fails_at_helper)(trial, None)
+
+    def as_owner(trial: Trial, patience_s: float | None) -> Run:
+        assert not trial or has_helped.wait(30)
+        return replace(SHOP, fired=trial)
+
+    with board.own():
+        helper = threading.Thread(target=help_explore, args=(as_helper, options, board, "one"))
+        helper.start()
+        exploration = explore(as_owner, options, board=board)
+    helper.join()
+    assert bool(exploration.findings) == fails_at_helper
+    assert fails_at_helper or sorted(rule.selector.nth for trial, _ in exploration.runs for rule in trial) == [1, 3, 5]
+
+
+def test_a_refusal_is_followed_by_a_kill_at_the_next_write_unless_either_is_skipped() -> None:
+    assert lines_of(SHOP, only="refusal_kill")[0] == (
+        'klamm.on("Produce", topic="invoices", nth=3).error("UNKNOWN_SERVER_ERROR"); '
+        'klamm.on("Produce", topic="invoices", nth=4).kill(seconds=3.3)'
+    )
+    assert not any("kill(" in line for line in lines_of(SHOP, skip="kill"))
+
+
+@pytest.mark.parametrize(
+    ("brokers", "action"), [(3, "times=2).delay(2.0)"), (1, 'times=4).error("NOT_LEADER_OR_FOLLOWER")')]
+)
+def test_each_partition_that_has_records_is_slow_in_turn(brokers: int, action: str) -> None:
+    parts = tuple(SeenPartition(topic="orders", partition=n, records=n) for n in range(3))
+    run = replace(SHOP, requests=(request("Fetch", partitions=parts),), brokers=brokers)
+    assert lines_of(run, only="slow_partition", seeds=0) == [
+        f'klamm.on("Fetch", topic="orders", partition={n}, {action}' for n in (1, 2)
+    ]

@@ -1,0 +1,61 @@
+"""Remembers how far earlier searches have come in a plan, and puts the plan in order for the next one. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from .trial import MIXED, Run, Trial, kind_of
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """Trials are named by their code, because each search makes its plan again."""
+
+    programs: list[str] = field(default_factory=list)
+    passed: list[str] = field(default_factory=list)
+    failed: list[str] = field(default_factory=list)
+
+    @classmethod
+    def read(cls, stored: Any) -> Progress:
+        """Reads what `dataclasses.asdict` has returned. :raises TypeError: it is something else"""
+        return cls(**{name: list(map(str, texts)) for name, texts in {**stored}.items()})
+
+    def for_programs(self, baselines: Sequence[Run]) -> Progress:
+        """Starts over if the test now runs other programs. Commands that differ from run to run are not compared."""
+        names = sorted(set.intersection(*(set(run.program_names) for run in baselines)))
+        return self if names == self.programs else Progress(names)
+
+    def passed_of(self, plan: Sequence[Trial]) -> frozenset[Trial]:
+        """Returns the trials that have passed."""
+        return frozenset(trial for trial in plan if _name(trial) in self.passed)
+
+    def order(self, plan: Sequence[Trial]) -> tuple[list[Trial], list[Trial]]:
+        """Returns the trials that run whatever the clock says, and the others.
+
+        The former are those that failed last time, and a new one of each kind. Those that have passed come last.
+        """
+        passed = self.passed_of(plan)
+        first = [trial for trial in plan if _name(trial) in self.failed]
+        kinds = {MIXED, *map(kind_of, first)}
+        for trial in plan:
+            if trial not in passed and kind_of(trial) not in kinds:
+                kinds.add(kind_of(trial))
+                first.append(trial)
+        return first, sorted((trial for trial in plan if trial not in first), key=passed.__contains__)
+
+    def after(self, plan: Sequence[Trial], tried: Mapping[Trial, bool]) -> Progress:
+        """Adds the results of a search, where True is a failure. Once the whole plan has passed, it begins again."""
+        results = dict.fromkeys(self.passed, False) | dict.fromkeys(self.failed, True)
+        results |= {_name(trial): has_failed for trial, has_failed in tried.items()}
+        names = list(map(_name, plan))
+        passed = [name for name in names if results.get(name) is False]
+        failed = [name for name in names if results.get(name)]
+        return replace(self, passed=[] if passed == names else passed, failed=failed)
+
+
+def _name(trial: Trial) -> str:
+    # The time before a kill is measured in the runs without faults.
+    return re.sub(r"seconds=[\d.]+", "seconds", "; ".join(cause.as_code() for cause in trial))
