@@ -38,6 +38,7 @@ OF_BOTH: Final = frozenset(
         "delete.topic.enable",
         "metrics.dialect",
         "metrics.per.partition.enable",
+        "socket.connection.setup.timeout.ms",
         "super.users",
     }
 )
