@@ -20,8 +20,9 @@ def versions_of(state: State, subject: str, *, deleted: bool = False) -> list[Ve
     """Returns at least one version, oldest first. :raises RegistryError"""
     if found := state.versions(subject, deleted=deleted):
         return found
-    # These are exactly Confluent's words, because existing test suites match them.
-    raise RegistryError(Code.SUBJECT_NOT_FOUND, f"Subject '{subject}' not found.")
+    raise RegistryError(
+        Code.SUBJECT_NOT_FOUND, f"Subject '{subject}' was not found. Check the name, or register a schema under it."
+    )
 
 
 def no_such_version(subject: str, number: int) -> RegistryError:
