@@ -25,6 +25,7 @@ class WarningKind(StrEnum):
     PRODUCER_PER_RECORD = "producer_per_record"
     INCOMPLETE_TRANSACTION = "incomplete_transaction"
     OPEN_TRANSACTION = "open_transaction"
+    OUTPUT_OUTSIDE_TRANSACTION = "output_outside_transaction"
     ABORTED_RECORDS_READ = "aborted_records_read"
     RECORDS_SKIPPED = "records_skipped"
     RESET_AFTER_REFUSED_OFFSET_FETCH = "reset_after_refused_offset_fetch"
@@ -107,6 +108,11 @@ _WORDINGS: Final = {
         "nothing that was written to {topic!r} after it began.",
         "Commit or abort every transaction, also after an exception and before the program ends.",
     ),
+    WarningKind.OUTPUT_OUTSIDE_TRANSACTION: _Wording(
+        "commits the offsets of group {group!r} in transactions of {transactional_id!r}, but writes to {topic!r} "
+        "outside them. After a crash or an abort, those records are written twice or not at all.",
+        "Send the records with the producer that has the transactional id, before it commits the transaction.",
+    ),
     WarningKind.ABORTED_RECORDS_READ: _Wording(
         "reads {topic!r} with read_uncommitted, so it also gets the records of the aborted transactions there.",
         "Set {read_committed}.",
@@ -172,8 +178,8 @@ _WORDINGS: Final = {
         "Ask for a replication factor of 3, or of -1 for the cluster's default.",
     ),
     WarningKind.OLD_CLIENT: _Wording(
-        "sent version {version} of the request {api}, and was disconnected. Versions before {oldest} use the record "
-        "formats from before Kafka 0.11, which are not served. Its program may see no error.",
+        "sent version {version} of the request {api}, and was disconnected. As in Kafka 4, versions before {oldest} "
+        "are not served. Its program may see no error.",
         "{newer_protocol}",
     ),
 }

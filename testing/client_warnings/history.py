@@ -17,7 +17,7 @@ LATEST: Final = -1
 EARLIEST: Final = -2
 """The timestamps with which ListOffsets asks for the end and the start of a log."""
 
-_DEAD_LETTERS: Final = re.compile(r"dlq|dlt|dead|error|fail|poison|reject|retry", re.IGNORECASE)
+DEAD_LETTERS: Final = re.compile(r"dlq|dlt|dead|error|fail|poison|reject|retry", re.IGNORECASE)
 
 Place = tuple[str, int | None]
 """A topic and a partition."""
@@ -113,7 +113,7 @@ class History:
         for batch in self._parts["Produce"]:
             if batch.succeeded:
                 self._first_write[batch.client].setdefault(batch.seen.topic, batch.began)
-                if _DEAD_LETTERS.search(batch.seen.topic):
+                if DEAD_LETTERS.search(batch.seen.topic):
                     self._last_dead_letter[batch.client] = batch.began
         self._hit_clients = {request.client for request in requests if request.fault}
 

@@ -1,4 +1,4 @@
-"""Finds programs that commit their input before the records that they have written are safe.
+"""Finds programs that commit their input before the records that they have written are safe, or apart from them.
 
 A broker does not know which input a record was made of. But if a program has committed everything that it had fetched
 when it sent a record, it has also committed the input of that record. What remains to be shown is that the record has
@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from ...faults.seen_request import SeenRequest
 from ...proto.client_warnings.catalog import ClientWarning, WarningKind
 from ...proto.client_warnings.libraries import is_default_client_id, recognize
-from .history import History, Part, Place
+from .history import DEAD_LETTERS, History, Part, Place
 
 _TIMESTAMP_STEP: Final = 0.001
 _COMMITS_MAX: Final = 50
@@ -45,6 +45,34 @@ def commit_before_delivery(history: History) -> Iterator[ClientWarning]:
     for program in programs.values():
         if program.commits and program.batches:
             yield from program.warnings()
+
+
+def output_outside_transaction(history: History) -> Iterator[ClientWarning]:
+    """Finds programs whose transactions hold only offsets, while another producer of theirs writes the results.
+
+    Logs and metrics may be written outside on purpose, so a topic counts only if it got one record for each input.
+    """
+    programs: dict[Hashable, list[Part]] = defaultdict(list)
+    for part in history.parts("TxnOffsetCommit", "Produce"):
+        if part.request.api != "Produce" or not DEAD_LETTERS.search(part.seen.topic):
+            programs[_program_of(part.request)].append(part)
+    for parts in programs.values():
+        commits = {each.place: each for each in parts if each.request.api != "Produce" and each.succeeded}
+        batches = [each for each in parts if each.request.api == "Produce"]
+        if not commits or any(each.request.transactional_id for each in batches):
+            continue
+        fetches = [each for each in history.parts("Fetch") if each.place in commits and each.seen.records]
+        starts = {each.place: each.offset for each in reversed(fetches)}
+        committed = sum(commits[place].offset - start for place, start in starts.items())
+        fetched = sum(each.seen.records for each in fetches)
+        request = next(iter(commits.values())).request
+        for topic in sorted({each.seen.topic for each in batches} - {topic for topic, _ in commits}):
+            written = [each for each in batches if each.seen.topic == topic]
+            count = sum({each.identity: each.seen.records for each in written}.values())
+            is_one_for_each = is_default_client_id(request.client) < committed <= count <= fetched
+            if is_one_for_each and _answered(fetches[0]) < written[0].began:
+                about = Part(request, written[0].seen)
+                yield about.warning(WarningKind.OUTPUT_OUTSIDE_TRANSACTION, transactional_id=request.transactional_id)
 
 
 def _program_of(request: SeenRequest) -> Hashable:

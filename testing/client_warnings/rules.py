@@ -51,6 +51,7 @@ _RULES: Final[Sequence[Callable[[History], Iterator[ClientWarning]]]] = (
     consumers.unused_commits,
     consumers.no_leave_group,
     pipelines.commit_before_delivery,
+    pipelines.output_outside_transaction,
     commits.commit_of_last_offset,
     commits.commit_beyond_fetched,
     commits.commit_per_record,

@@ -71,6 +71,10 @@ class Story:
             self.add("OffsetCommit", seen, **{"group": "billing", "member_id": "a", **fields})
         return self
 
+    def commit_in_transaction(self, offset: int) -> Self:
+        seen = SeenPartition(topic="orders", partition=0, offset=offset)
+        return self.add("TxnOffsetCommit", seen, group="billing", transactional_id="t").end(True)
+
     def join(self, **fields: Any) -> Self:
         given = {"group": "billing", "member_id": "a", **fields}
         return self.add("JoinGroup", **given).add("SyncGroup", **given)

@@ -120,6 +120,21 @@ def open_transaction(klamm: Kit) -> None:
             producer.commit_transaction(SECONDS)
 
 
+def output_outside_transaction(klamm: Kit) -> None:
+    seed(klamm, 2)
+    klamm.topic("invoices")
+    plain, producer = producer_of(klamm, enable_idempotence=True), producer_of(klamm, transactional_id="t")
+    producer.init_transactions(SECONDS)
+    with consumer_of(klamm) as consumer:
+        for message in read(klamm, consumer, 2):
+            producer.begin_transaction()
+            plain.produce("invoices", message.value())
+            plain.flush(SECONDS)
+            offsets = [confluent_kafka.TopicPartition("orders", 0, message.offset() + 1)]
+            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), SECONDS)
+            producer.commit_transaction(SECONDS)
+
+
 def aborted_records_read(klamm: Kit) -> None:
     klamm.topic("orders").seed(["1"], aborted=True)
     with consumer_of(klamm, isolation_level="read_uncommitted") as consumer:

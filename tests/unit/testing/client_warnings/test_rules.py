@@ -59,6 +59,8 @@ MISTAKES = [
     ("key_in_two_partitions", two_producers("librdkafka 2.16")),
     ("incomplete_transaction", Story().produce(1, **IN_TRANSACTION).produce(2, **IN_TRANSACTION, **INJECTED).end(True)),
     ("open_transaction", Story().produce(1, **IN_TRANSACTION)),
+    ("output_outside_transaction", Story().fetch(0, 1).produce(1).commit_in_transaction(1)),
+    ("output_outside_transaction", Story("rdkafka").fetch(4, 7).commit_in_transaction(6).produce(1, 2)),
     ("records_skipped", Story().join().committed(None).look_up(LATEST, 5).fetch(5, 5)),
     (
         "records_skipped",
@@ -99,6 +101,16 @@ CORRECT = {
         Story().produce(1, **IN_TRANSACTION, error="NOT_LEADER_OR_FOLLOWER").produce(1, **IN_TRANSACTION).end(True)
     ),
     "the middle of a transaction": Story().produce(1, **IN_TRANSACTION).end(True).produce(2, **IN_TRANSACTION),
+    "an audit trail beside a transaction": (
+        Story().fetch(0, 1).produce(1, **IN_TRANSACTION).produce(2, topic="audit").commit_in_transaction(1)
+    ),
+    "a filter with a dead letter": Story().fetch(0, 1).produce(1, topic="orders-dlq").commit_in_transaction(1),
+    "a filter with metrics": Story().fetch(0, 3).produce(1, topic="metrics").commit_in_transaction(3),
+    "a filter with a heartbeat": Story().produce(1).fetch(0, 2).produce(2).commit_in_transaction(2),
+    "a filter and another program": Story().fetch(0, 2).produce(1, 2, client="other").commit_in_transaction(2),
+    "a filter and the test's own input": (
+        Story("rdkafka").fetch(0, 2).produce(1, 2, topic="orders").commit_in_transaction(2)
+    ),
     "latest on an empty log": Story().join().committed(None).look_up(LATEST, 5, 5).fetch(5, 5),
     "a look at the lag": Story().join().committed(None).look_up(LATEST, 5).fetch(5, 5).fetch(0, 5, connection=2),
     "a tail without a group": Story().committed(None).look_up(LATEST, 5).fetch(5, 5),
