@@ -28,7 +28,6 @@ from .groups.coordinator import GroupCoordinator
 from .groups.share.state_service import StateService
 from .kafka.context import BrokerContext, fetch_sessions
 from .kafka.listener import KafkaListener
-from .kafka.new_topics import NewTopics
 from .log.disks.log_dirs import LogDirs
 from .membership.client import ControllerClient
 from .membership.config_changes import ConfigChanges
@@ -46,7 +45,6 @@ from .peers.forwarder import Forwarder
 from .peers.service import ForwardingService
 from .reconfiguration import ReconfigurableParts
 from .replication.replica_manager import ReplicaConfig, ReplicaManager
-from .replication.streams.high_watermarks import ask_leaders
 from .replication.streams.leader_session import HIGH_WATERMARK_DELAY_MS, PROMPT_DELAY_MS
 from .replication.streams.transport import GrpcReplicaTransport
 from .rpc.admin import AdminCommands
@@ -297,8 +295,6 @@ class BrokerComponents:
             memory,
             Listeners(connections.open_peers, list if self._kafka is None else self._kafka.open_connections),
         )
-        new_topics = NewTopics(config.node_id, self._clock, partial(ask_leaders, network=config.network))
-        self.metadata.add_listener(new_topics.metadata_applied)
         self.kafka_context = BrokerContext(
             broker_id=config.node_id,
             config=config,
@@ -306,14 +302,12 @@ class BrokerComponents:
             admin=commands,
             replica_manager=self.replica_manager,
             lost_leaders=self.replica_manager.partitions.lost_leaders,
-            new_topics=new_topics,
             log_dirs=self._log_dirs,
             producer_ids=producer_ids,
             groups=self.groups,
             share_manager=self.share_manager,
             transactions=self.transactions.coordinator,
             marker_writer=self.transactions.writer,
-            verifier=self.transactions.verifier,
             authorizer=authorizer,
             quotas=quotas,
             client_warnings=warnings,

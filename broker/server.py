@@ -20,6 +20,7 @@ import os
 import uuid
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -111,6 +112,8 @@ class BrokerServer:
         :param may_register: for a worker: awaited when its logs are loaded, before it registers.
         :param testing: the socket of the control server, for a broker of a test cluster.
         """
+        if testing is not None:
+            config = replace(config, groups=replace(config.groups, is_strict=True))
         self._config = config
         self._file_system = file_system or RealFileSystem()
         self._on_replicas = on_replicas

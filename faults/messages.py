@@ -27,6 +27,8 @@ RELEASE: Final = "release"
 FLUSH: Final = "flush"
 ADVANCES_FILE: Final = ".time-advances"
 """The file beside the server's socket in which brokers record how far a test has moved time."""
+FINISH_CREATIONS: Final = "finish_creations"
+"""Waits for the topics that are being created on first use."""
 CLIENT_FINDINGS: Final = "client_findings"
 CLOSED_CONNECTIONS: Final = "closed_connections"
 

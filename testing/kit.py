@@ -21,6 +21,7 @@ from ..deploy.machine.security_files import APP
 from ..deploy.machine.settings import as_texts
 from ..deploy.machine.waiting import Check, Condition
 from ..faults.fault_rule import FaultRule, RequestFilter, Selector
+from ..faults.messages import FINISH_CREATIONS
 from ..faults.seen_request import SeenRequest
 from ..proto.client_warnings.catalog import ClientWarning
 from ..proto.errors import KafkaError
@@ -240,6 +241,8 @@ class Kit(Assertions):
         if self.cluster.layout.is_testing:
             self.time.forget()
         self._programs.end()
+        if self.cluster.layout.is_testing:
+            self.cluster.control.call(FINISH_CREATIONS)  # or such a topic would appear in the next test
         clean(self._client, self._baseline)  # first, because a topic may be the reason why the cluster is unhealthy
         await_health(self.cluster, WAIT_SECONDS_MAX)
         restore_leaders(self._client)

@@ -180,19 +180,20 @@ class ClientCommands:
                 return outcome
         return None
 
-    async def create_missing(self, names: Iterable[str]) -> frozenset[str]:
-        """Creates missing topics on first use. Returns the names of those that the client may not create."""
+    async def create_missing(self, names: Iterable[str], *, slowly: bool = False) -> frozenset[str]:
+        """Creates missing topics on first use. Returns the names of those that the client may not create.
+        `slowly` is for `AutomaticCreation`."""
         names = list(names)
         if self._client.is_free or not self._commands.auto_create_topics:
-            await self._commands.create_missing(names, self._sign_creation)
+            await self._commands.create_missing(names, self._sign_creation, slowly)
             return frozenset()
         topics = self._commands.image().topics
         missing = [name for name in names if name not in topics]
         if self._may_create_any("create_topics"):
-            await self._commands.create_missing(missing, self._sign_creation)
+            await self._commands.create_missing(missing, self._sign_creation, slowly)
             return frozenset()
         allowed = self._client.topics(Operation.CREATE, missing)
-        await self._commands.create_missing((name for name in missing if name in allowed), self._sign_creation)
+        await self._commands.create_missing((name for name in missing if name in allowed), self._sign_creation, slowly)
         return frozenset(missing) - allowed
 
 

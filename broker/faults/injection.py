@@ -8,6 +8,7 @@ from typing import Final
 
 from ...cluster.clock import Clock
 from ...faults.agent.agent import Agent
+from ...faults.messages import FINISH_CREATIONS
 from ..components import BrokerComponents
 from ..config import BrokerConfig
 from .client_evidence import ClientEvidence
@@ -16,6 +17,10 @@ from .grpc_service import ServiceWithFaults
 from .kafka_routes import RoutesWithFaults
 from .plain_service import RecordsWithFaults
 from .time_travel.commands import TimeCommands
+
+CREATION_DELAY_SECONDS: Final = 0.1
+"""Kafka takes a while to create a topic on first use, and programs see it missing until then. Without this delay, those
+with librdkafka often would not: for one call it asks twice, up to 50 ms apart, and reports the second response."""
 
 
 class FaultInjection:
@@ -35,6 +40,9 @@ class FaultInjection:
         """Registers the commands, and starts the agent."""
         self._components = components
         ClientEvidence(self._agent, components.kafka_context, components.is_connected)
+        creation = components.kafka_context.admin.creation
+        creation.delay_s = CREATION_DELAY_SECONDS
+        self._agent.commands[FINISH_CREATIONS] = lambda _: creation.finish()
         groups = GroupCommands(components.groups)
         self._agent.commands.update(group_evict=groups.evict, group_rebalance=groups.rebalance)
         self._time_travel = TimeCommands(

@@ -12,10 +12,13 @@ from typing import Any
 from ...cluster.security.acls import ANONYMOUS
 from ...faults.agent.agent import Agent
 from ...faults.seen_request import SeenRequest
+from ...proto.kafka_types import UnservedVersionError
 from ..kafka.context import RequestContext
+from ..kafka.derived_schemas import DERIVED
 from ..kafka.dispatch import read_client_id
 from ..kafka.messages import class_name
 from ..kafka.route import API_VERSIONS_KEY, Deferred, Route, Routes, find_route
+from ..kafka.table import Api
 from ..kafka.throttling import PRODUCE_KEY
 from .kafka_batch_calls import FetchCall, ProduceCall
 from .kafka_message_call import MessageCall
@@ -37,7 +40,16 @@ class RoutesWithFaults(Routes):
 
     def find(self, key: int, version: int) -> Route:
         route = find_route(key, version)
+        if version < self.oldest_version(route.api):
+            raise UnservedVersionError(f"{route.api.name} version {version} was removed in Kafka 4")
         return replace(route, handle=partial(self._serve_frame if route.api.by_hand else self._serve_message, route))
+
+    def oldest_version(self, api: Api) -> int:
+        """That of Kafka 4 (KIP-896), so that a client that it refuses does not pass a test."""
+        version = api.min_version
+        while (derived := DERIVED.get((api.name, version))) is not None and derived.like > version:
+            version += 1
+        return version
 
     def log_in(self, route: Route, frame: bytearray, handle: Callable[[Route, bytearray], Any]) -> Any:
         client_id, body = read_client_id(frame, route)

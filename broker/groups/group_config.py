@@ -185,6 +185,7 @@ class GroupConfig:
         "How long the first rebalance of an empty classic group waits for more members to join.",
     )
     new_member_join_timeout_ms: int = 300_000  # no key, as in Kafka: for a new member id (KIP-394)
+    is_strict: bool = False  # no key: test clusters refuse what Kafka refuses, so that no test passes only here
     max_size: int = setting(
         "group.max.size",
         10_000,

@@ -74,7 +74,7 @@ class GroupFactory:
             new_member_id=new_member_id,
             wall_ms=self.clock.wall_ms,
             pace=self.pace,
-            is_connected=self.is_connected,
+            is_connected=self._may_be_alive,
         )
 
     def streams(self, group_id: str) -> StreamsGroup:
@@ -86,5 +86,10 @@ class GroupFactory:
             topics=self.topics,
             wall_ms=self.clock.wall_ms,
             pace=self.pace,
-            is_connected=self.is_connected,
+            is_connected=self._may_be_alive,
+            keeps_topology=self.config.is_strict,
         )
+
+    def _may_be_alive(self, connection_id: int) -> bool:
+        """Kafka does not notice that a static member has died, and keeps its place until the session ends."""
+        return self.config.is_strict or self.is_connected(connection_id)

@@ -3,17 +3,7 @@
 A special case is behaviour that the protocol does not require, but some library needs. Its code stays where it acts,
 under a comment that names its row. CONTRIBUTING.md says how to add one.
 
-Clients name their software in ApiVersions (KIP-511). Most cases that depend on that name concern a transaction that
-took too long. Its producer is not fenced: it may abort, ask for its next epoch (KIP-360), and go on. But libraries only
-do so after certain errors, and they do not agree on any:
-
-    library                     a record that came too late    any other request
-    Kafka's Java client         INVALID_PRODUCER_EPOCH         INVALID_PRODUCER_ID_MAPPING
-    librdkafka                  UNKNOWN_PRODUCER_ID            INVALID_PRODUCER_ID_MAPPING
-    kafka-python, aiokafka      never: their users must make a new producer, and expect to hear that it was fenced
-
-librdkafka does not ask for its next epoch after every such error, so its abort gets INVALID_PRODUCER_ID_MAPPING, too.
-It then asks, and tells its user that the abort has succeeded.
+Clients name their software in ApiVersions (KIP-511).
 """
 
 from __future__ import annotations
@@ -28,31 +18,15 @@ class ClientLibrary(Enum):
     """The libraries that the broker tells apart by their names."""
 
     LIBRDKAFKA = auto()  # also in the clients of Confluent for Python, Go, .NET and JavaScript
-    GIVES_UP = auto()  # kafka-python 3.0, and what is older than KIP-360, such as aiokafka 0.14
     OTHER = auto()
 
 
-class BegunTransaction:
-    """The transaction for which a connection has asked to add partitions since it last asked for a commit.
-
-    If the first partitions are refused, the coordinator knows of no open transaction, and its answer to an abort would
-    stop librdkafka for good. It must keep that answer for an abort that comes after a commit of the same transaction.
-    """
-
-    __slots__ = ("transactional_id",)
-
-    def __init__(self) -> None:
-        self.transactional_id: str | None = None
-
-
-def library_of(request: Any, version: int) -> ClientLibrary:
+def library_of(request: Any) -> ClientLibrary:
     """The library that has sent this request of ApiVersions."""
-    if version < 3:  # it gives no name, and is older than KIP-360
-        return ClientLibrary.GIVES_UP
     name = get(request, "client_software_name", "")
     if name.startswith("confluent-kafka-") or "rdkafka" in name + get(request, "client_software_version", ""):
         return ClientLibrary.LIBRDKAFKA
-    return ClientLibrary.GIVES_UP if name == "kafka-python" else ClientLibrary.OTHER
+    return ClientLibrary.OTHER
 
 
 def software_of(request: Any) -> str:
@@ -84,38 +58,6 @@ class ClientCase(NamedTuple):
 
 CLIENT_CASES: Final = (
     # --- chosen by the name of the client ---
-    ClientCase(
-        name="late-record",
-        library="librdkafka",
-        versions="2.16",
-        file="broker/kafka/handlers/shared/transaction_errors.py",
-        what="A record after the time-out of its transaction gets UNKNOWN_PRODUCER_ID; the usual error is fatal.",
-        test="test_t26_each_library_says_whether_its_producer_can_go_on",
-    ),
-    ClientCase(
-        name="fenced-after-time-out",
-        library="kafka-python, aiokafka",
-        versions="3.0, 0.15",
-        file="broker/kafka/handlers/shared/transaction_errors.py",
-        what="They cannot go on after a time-out, so they get the error that their users know from Kafka.",
-        test="test_t26_each_library_says_whether_its_producer_can_go_on",
-    ),
-    ClientCase(
-        name="abort-after-time-out",
-        library="librdkafka",
-        versions="2.16",
-        file="broker/kafka/handlers/end_txn.py",
-        what="The abort gets INVALID_PRODUCER_ID_MAPPING, so that the client asks for its new epoch.",
-        test="test_t38_after_its_abort_a_producer_of_librdkafka_has_the_epoch_that_the_time_out_has_raised",
-    ),
-    ClientCase(
-        name="abort-without-partitions",
-        library="librdkafka",
-        versions="2.16",
-        file="broker/kafka/handlers/end_txn.py",
-        what="The same if the first partition was refused; INVALID_TXN_STATE is fatal.",
-        test="test_t38_librdkafka_aborts_a_transaction_whose_first_partition_was_refused",
-    ),
     ClientCase(
         name="offset-fetch-reconnect",
         library="librdkafka",

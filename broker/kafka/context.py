@@ -27,18 +27,16 @@ from ..security.authorizer import Authorizer
 from ..security.client_quotas import ClientQuotas
 from ..security.identity import ClientIdentity
 from ..security.login_counts import LoginCounts
-from .client_library import BegunTransaction, ClientLibrary
+from .client_library import ClientLibrary
 from .handlers.shared.fetch_session import FetchSessions
 from .handlers.shared.metadata_encoding import TopicDescriptions
 from .handlers.shared.share_sessions import ShareSessions
-from .new_topics import NewTopics
 from .stalled_producers import StalledProducers
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
     from ..groups.coordinator import GroupCoordinator
     from ..log.disks.log_dirs import LogDirs
-    from ..replication.transactions.verification import TransactionVerifier
     from ..security.sasl.plain import PasswordChecker
     from ..shares.partition_manager import SharePartitionManager
     from ..transactions.coordinator import TransactionCoordinator
@@ -60,14 +58,12 @@ class BrokerContext:
     admin: AdminCommands  # commands to the controllers, the metadata image, the description of settings
     replica_manager: ReplicaManager
     lost_leaders: LostLeaders
-    new_topics: NewTopics
     log_dirs: LogDirs
     producer_ids: ProducerIds
     groups: GroupCoordinator
     share_manager: SharePartitionManager
     transactions: TransactionCoordinator
     marker_writer: MarkerWriter
-    verifier: TransactionVerifier
     authorizer: Authorizer
     quotas: ClientQuotas
     client_warnings: ClientWarnings = field(default_factory=lambda: ClientWarnings(SystemClock()))
@@ -105,7 +101,6 @@ class RequestContext(ClientView):
     connection_opened_ms: int = 0  # monotonic
     listener: str = KAFKA_LISTENER  # its name: clients are told the addresses that brokers have under it
     library: ClientLibrary = ClientLibrary.OTHER
-    begun: BegunTransaction = field(default_factory=BegunTransaction)  # one for all requests of a connection
     _shares: ClientShares | None = field(init=False, default=None, repr=False, compare=False)
 
     def __post_init__(self) -> None:

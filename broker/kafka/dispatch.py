@@ -20,7 +20,7 @@ from ...proto.kafka_types import ELEMENTS_FOR_ANYBODY, OutdatedVersionError, Uns
 from ..access.client_warnings import NAME_LENGTH_MAX
 from ..access.client_watch import ClientWatch
 from ..security.identity import ClientIdentity
-from .client_library import BegunTransaction, ClientLibrary, library_of, software_of
+from .client_library import ClientLibrary, library_of, software_of
 from .context import RequestContext
 from .listener_context import ListenerContext
 from .route import API_VERSIONS_KEY, PLAIN_REQUEST_BYTES_MAX, Deferred, Parts, Route, encoded_response, find_route
@@ -90,7 +90,6 @@ class Dispatcher:
     """
 
     __slots__ = (
-        "_begun",
         "_broker",
         "_client_host",
         "_connection_id",
@@ -123,7 +122,6 @@ class Dispatcher:
         self._earlier_header: _Header | None = None  # the last one that was different
         self._library = ClientLibrary.OTHER
         self.software = ""
-        self._begun = BegunTransaction()
         self.client = client
         self.client_id = ""  # that of the last request, shortened
 
@@ -152,7 +150,7 @@ class Dispatcher:
             try:
                 found = _find_route_or_respond(self._routes.find, key, version, correlation_id, connection)
             except UnservedVersionError as error:
-                if not 0 <= version < APIS[key].min_version:
+                if not 0 <= version < self._routes.oldest_version(APIS[key]):
                     raise
                 self._warn_of_old_version(frame, APIS[key], version)
                 raise OutdatedVersionError(str(error)) from None
@@ -214,7 +212,7 @@ class Dispatcher:
         client_id = WireReader(frame, HEADER_SIZE).nullable_string() or ""
         broker = self._broker
         watch = ClientWatch(broker.client_warnings, broker.image, client_id, self.software, self.client.host)
-        watch.sent_old_version(api.name.title().replace("_", ""), version, api.min_version)
+        watch.sent_old_version(api.name.title().replace("_", ""), version, self._routes.oldest_version(api))
 
     def _read_header(self, frame: bytearray, route: Route) -> tuple[RequestContext, int]:
         """The context for the handler, and the position of the request's body."""
@@ -231,7 +229,6 @@ class Dispatcher:
             self.opened_ms,
             self._listener_name,
             self._library,
-            self._begun,
         )
         context.software = self.software
         position = body.position
@@ -247,7 +244,7 @@ class Dispatcher:
             return route.handle(frame, position, context)
         request = route.read(frame, position, context.entries_max)[0]
         if route.api.key == API_VERSIONS_KEY:
-            self._library = library_of(request, route.version)
+            self._library = library_of(request)
             self.software = software_of(request)
             self._earlier_header = None  # its context does not know the library
         return route.handle(request, context)

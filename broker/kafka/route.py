@@ -105,6 +105,10 @@ class Routes:
         """See `find_route`."""
         return find_route(key, version)
 
+    def oldest_version(self, api: Api) -> int:
+        """The lowest version that `find` accepts."""
+        return api.min_version
+
     def log_in(self, route: Route, frame: bytearray, handle: Callable[[Route, bytearray], Any]) -> Any:
         """Calls the handler of a request that belongs to a login."""
         return handle(route, frame)

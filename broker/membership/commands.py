@@ -45,20 +45,30 @@ class AutomaticCreation:
     def __init__(self) -> None:
         self._under_way: dict[str, asyncio.Task[None]] = {}
         self._controllers_response = True
+        self.delay_s = 0.0  # of a slow creation; only test clusters have one
 
-    async def create(self, names: Sequence[str], submit: Submit, *, wait: bool) -> None:
-        """Starts to create the topics. With `wait`, returns when they exist or creating them takes too long."""
+    async def create(self, names: Sequence[str], submit: Submit, *, wait: bool, slowly: bool = False) -> None:
+        """Starts to create the topics. With `wait`, returns when they exist or creating them takes too long.
+        A slow creation begins after `delay_s`, and nobody waits for it then."""
+        delay_s = self.delay_s if slowly else 0.0
         new = [name for name in names if name not in self._under_way]
         if new and len(set(self._under_way.values())) < COMMANDS_MAX:
-            task = asyncio.create_task(self._create(new, submit), name="create-missing-topics")
+            task = asyncio.create_task(self._create(new, submit, delay_s), name="create-missing-topics")
             self._under_way.update(dict.fromkeys(new, task))
         tasks = {self._under_way[name] for name in names if name in self._under_way}
-        if tasks and wait and self._controllers_response:
+        if tasks and wait and not delay_s and self._controllers_response:
             _, late = await asyncio.wait(tasks, timeout=WAIT_SECONDS_MAX)
             self._controllers_response = self._controllers_response and not late
 
-    async def _create(self, names: Sequence[str], submit: Submit) -> None:
+    async def finish(self) -> None:
+        """Waits for the creations that have begun, for at most a second."""
+        if self._under_way:
+            await asyncio.wait(set(self._under_way.values()), timeout=1)
+
+    async def _create(self, names: Sequence[str], submit: Submit, delay_s: float) -> None:
         try:
+            if delay_s:
+                await asyncio.sleep(delay_s)
             self._controllers_response = await submit(names)
         finally:
             for name in names:
@@ -76,7 +86,7 @@ class AdminCommands:
     configs: ConfigDescriber
     config_changes: ConfigChanges
     auto_create_topics: bool
-    _creation: AutomaticCreation = field(init=False, default_factory=AutomaticCreation)
+    creation: AutomaticCreation = field(init=False, default_factory=AutomaticCreation)
 
     async def submit(self, command: Command, timeout_ms: int) -> CommandResponse:
         """Has a command carried out exactly once, and waits until this broker has replayed it.
@@ -102,7 +112,7 @@ class AdminCommands:
             await self.wait_for_metadata(response.metadata_end_offset, timeout_ms)
         return response
 
-    async def create_missing(self, names: Iterable[str], sign: Callable[[Command], None]) -> None:
+    async def create_missing(self, names: Iterable[str], sign: Callable[[Command], None], slowly: bool = False) -> None:
         """Creates missing topics on first use. A topic that cannot be created, or not soon, stays unknown.
 
         `sign` says in the command for whom this broker asks, because it counts towards the client's quota (KIP-599).
@@ -119,7 +129,8 @@ class AdminCommands:
             if name not in topics and topic_name_error(name) is None and not _is_kept(name)
         ]
         if missing:
-            await self._creation.create(missing, partial(self._create, sign), wait=await self._knows_controller())
+            wait = await self._knows_controller()
+            await self.creation.create(missing, partial(self._create, sign), wait=wait, slowly=slowly)
 
     async def _knows_controller(self) -> bool:
         try:

@@ -10,7 +10,8 @@ A producer is known by its id and epoch. There are two protocols:
     2    it also grows with each end of a transaction (KIP-890), so a request can be told from one that was late
 
 A transaction that the coordinator ends, because of its time-out or because another producer has taken over, always
-raises the epoch. After a time-out its producer may go on, if it aborts first; in Kafka it is fenced.
+raises the epoch. After a time-out, as in Kafka, the producer is fenced, except that with protocol 2 it may still abort,
+and then go on.
 """
 
 from __future__ import annotations
@@ -141,7 +142,7 @@ def _add_partitions(
 ) -> Decision:
     sender = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
     if sender != metadata.current:
-        return Decision(metadata, refused(request, _mismatch(sender, metadata, request.client_version)))
+        return Decision(metadata, refused(request, _mismatch(sender, metadata)))
     if metadata.state.is_prepare:
         return Decision(metadata, None)
     result = refused(request, ErrorCode.NONE)
@@ -177,12 +178,8 @@ def _has(metadata: TransactionMetadata, partition: TransactionPartition) -> bool
     return partition in metadata.partitions or partition._replace(topic_id=None) in metadata.partitions
 
 
-def _mismatch(sender: ProducerIdAndEpoch, metadata: TransactionMetadata, protocol: int) -> ErrorCode:
+def _mismatch(sender: ProducerIdAndEpoch, metadata: TransactionMetadata) -> ErrorCode:
     """Why the coordinator does not serve this producer (any more)."""
-    if metadata.timed_out and sender == metadata.former and protocol < EPOCH_BUMPS:
-        # After this error, clients abort, ask for their new epoch (KIP-360), and go on. PRODUCER_FENCED would end them,
-        # though nobody has taken over.
-        return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     known = {metadata.producer_id, metadata.current.producer_id}
     if metadata.former is not None:
         known.add(metadata.former.producer_id)
@@ -196,13 +193,13 @@ def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context:
     sender, state = ProducerIdAndEpoch(request.producer_id, request.producer_epoch), metadata.state
     bumps = request.client_version >= EPOCH_BUMPS
     # With protocol 2, an epoch has one transaction, so the request can mean no other. Flink's sink repeats it with
-    # protocol 1: after a crash, it ends again what it had prepared.
+    # protocol 1: after a crash, it commits again what it had prepared.
     # client case: repeated-commit
-    may_repeat = bumps or metadata.timed_out or request.commits == state.is_commit
+    may_repeat = bumps or (request.commits and state.is_commit)
     if may_repeat and sender == metadata.former and state is not TransactionState.EMPTY:
         return _end_again(request, metadata, context)
     if sender != metadata.current:
-        return Decision(metadata, ProducerResult(_mismatch(sender, metadata, request.client_version)))
+        return Decision(metadata, ProducerResult(_mismatch(sender, metadata)))
     if state is TransactionState.ONGOING or (bumps and not request.commits and not state.is_prepare):
         # Also without partitions: whatever the client has sent may still be under way, and must find its epoch raised.
         ended = _ended(metadata, context, commits=request.commits, bumps=bumps, former=sender if bumps else None)

@@ -29,6 +29,7 @@ from contract.access_by_request.kafka_side import outcomes_of_kafka
 from contract.access_by_request.page import PAGE, recorded
 from contract.kafka_clients import create_topic
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
+from contract.timed_out_requests import OF_KAFKA, responses
 from harness.committed_reader import read_committed
 from harness.folder_state import folder_state
 from harness.kafka_client import KafkaClient, produce_one
@@ -78,6 +79,10 @@ def test_klamms_command_and_client_say_that_they_have_met_kafka(kafka: ApacheKaf
     assert refused.returncode == 1 and refused.stderr.startswith(f"klamm: {kafka.servers} is Apache Kafka or")
     with Admin(bootstrap_servers=kafka.servers) as admin, pytest.raises(NodeNotReadyError, match="Apache Kafka"):
         admin.check_connection()
+
+
+def test_kafkas_responses_after_a_time_out_are_those_that_klamm_is_tested_for(kafka: ApacheKafka, name: str) -> None:
+    assert asyncio.run(responses(kafka.servers, name)) == OF_KAFKA
 
 
 def test_a_running_kafka_notices_nothing(kafka: ApacheKafka, tmp_path: Path) -> None:

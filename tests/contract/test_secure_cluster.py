@@ -13,7 +13,7 @@ import grpc
 import psutil
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaError, Producer
 from contract.kafka_clients import read, read_confluent
 from contract.kafka_tools import KafkaTools, NoKafkaToolsError
 from harness.samples import sample
@@ -114,27 +114,6 @@ def test_nobody_writes_to_a_topic_that_is_only_readable(secure_cluster: LocalClu
         pytest.raises(KlammTopicAuthorizationFailedError),
     ):
         own.send(name, b"1").get(timeout=CALL_SECONDS)
-
-
-def test_t38_librdkafka_aborts_a_transaction_whose_first_partition_was_refused(
-    secure_cluster: LocalCluster, allowed: str
-) -> None:
-    """The coordinator knows of no open transaction then, and the usual error for that would stop the producer."""
-    forbidden = f"{allowed}-forbidden"
-    secure_cluster.allow("app", "create", "describe", topic=forbidden)
-    secure_cluster.allow("app", "write", transactional_id=allowed)
-    producer = Producer({**secure_cluster.client_settings("confluent-kafka"), "transactional.id": allowed})
-    producer.init_transactions(CALL_SECONDS)
-    for _ in ("as the first transaction", "after a commit"):
-        producer.begin_transaction()
-        producer.produce(forbidden, b"refused")
-        with pytest.raises(KafkaException) as raised:
-            producer.commit_transaction(CALL_SECONDS)
-        assert raised.value.args[0].txn_requires_abort()
-        producer.abort_transaction(CALL_SECONDS)
-        producer.begin_transaction()
-        producer.produce(allowed, b"written")
-        producer.commit_transaction(CALL_SECONDS)
 
 
 def test_the_program_on_the_page_about_tests(secure_cluster: LocalCluster) -> None:

@@ -7,7 +7,7 @@ import importlib
 import inspect
 import io
 import typing
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
 from datetime import timedelta
 from functools import cache
@@ -21,9 +21,8 @@ from kio.serial import entity_writer
 from klamm.broker.config import BROKER_DEFINITION, BrokerConfig
 from klamm.broker.dynamic_config import with_settings
 from klamm.broker.kafka import messages
-from klamm.broker.kafka.client_library import BegunTransaction, ClientLibrary
+from klamm.broker.kafka.client_library import ClientLibrary
 from klamm.broker.kafka.context import BrokerContext, RequestContext
-from klamm.broker.kafka.new_topics import NewTopics
 from klamm.broker.kafka.table import APIS, Api
 from klamm.broker.membership.commands import AdminCommands
 from klamm.broker.membership.config_changes import ConfigChanges
@@ -41,7 +40,7 @@ from klamm.controller.active_controller import VOTER_CHANGES
 from klamm.proto.command_pb2 import Command, CommandResponse
 from klamm.proto.controller_pb2 import DescribeQuorumResponse
 from klamm.proto.errors import ErrorCode, NodeNotReadyError
-from klamm.proto.identifiers import BrokerEpoch, BrokerId, TopicPartition
+from klamm.proto.identifiers import BrokerEpoch, BrokerId
 
 API_OF = {api.name: api for api in APIS.values()}
 
@@ -103,7 +102,6 @@ class Handlers:
         self.clock = FakeClock()
         self.client: ClientIdentity = NOBODY  # who sends the next requests
         self.library = ClientLibrary.OTHER
-        self._begun = BegunTransaction()  # all requests come over one connection
         describer = ConfigDescriber(BrokerId(broker_id), BROKER_DEFINITION, properties, log_levels)
 
         async def check(settings: Mapping[str, str]) -> None:
@@ -126,14 +124,12 @@ class Handlers:
                 "admin": admin,
                 "replica_manager": cast(Any, None),
                 "lost_leaders": LostLeaders(self.clock),
-                "new_topics": NewTopics(BrokerId(broker_id), self.clock, _all_leaders_know),
                 "log_dirs": cast(Any, None),
                 "producer_ids": ProducerIds(BrokerId(broker_id), self._broker_epoch, self.controllers),
                 "groups": cast(Any, None),
                 "share_manager": cast(Any, None),
                 "transactions": cast(Any, None),
                 "marker_writer": cast(Any, None),
-                "verifier": cast(Any, None),
                 "authorizer": Authorizer(authorization or Authorization(), lambda: self.image, self.clock),
                 "quotas": ClientQuotas(lambda: self.image, parts.get("clock", self.clock)),
                 **parts,
@@ -156,7 +152,7 @@ class Handlers:
         context = RequestContext(
             self.broker, self.client, version, "test", "/127.0.0.1", messages.response_schema(name, version)
         )
-        context.library, context.begun = self.library, self._begun
+        context.library = self.library
         handle = importlib.import_module(f"klamm.broker.kafka.handlers.{name}").handle
         request = over_the_wire(request_of(name, version, **values))
         response = handle(request, context)
@@ -240,7 +236,3 @@ def _empty(hint: Any) -> Any:
     if hint is bool:
         return False
     return "" if issubclass(hint, str) else b"" if issubclass(hint, bytes) else 0
-
-
-async def _all_leaders_know(_: MetadataImage, partitions: Collection[TopicPartition]) -> Collection[TopicPartition]:
-    return partitions

@@ -173,7 +173,6 @@ class OneBroker:
             share_manager=self.share_manager,
             transactions=self.transactions.coordinator,
             marker_writer=self.transactions.writer,
-            verifier=self.transactions.verifier,
             config=settings,
             clock=clock,
             replica_manager=self.replica_manager,

@@ -54,42 +54,22 @@ def test_each_order_gets_one_invoice(program: str) -> None:
             assert sorted(found) == sorted(b"invoice for order %d" % number for number in range(300))
 
 
-def test_a_program_with_confluent_kafka_survives_a_transaction_that_takes_too_long() -> None:
-    """It sends more records after the time-out, and librdkafka refuses those that follow."""
-    slow = """
-import time
-pauses_s = [0.5, 0.5, 1.5]
-
-def with_pauses(orders):
-    for order in orders:
-        yield order
-        time.sleep(pauses_s.pop() if pauses_s else 0)
-
-"""
-    with LocalCluster(brokers=1, controllers=1) as cluster:
-        program = slow + PROGRAMS[1]
-        for line, changed in (
-            ("127.0.0.1:9092", cluster.kafka_bootstrap_servers),
-            ("consumer.consume(500, timeout=1)", "with_pauses(consumer.consume(500, timeout=1))"),
-            ('"billing-1"', '"billing-1", "transaction.timeout.ms": 1000, "message.timeout.ms": 1000'),
-        ):
-            assert line in program
-            program = program.replace(line, changed)
-        wanted = [b"%d" % number for number in range(10)]
-        with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
-            for order in wanted:
-                producer.send("orders", order)
-        running = subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.PIPE, text=True)
-        settings = {"bootstrap_servers": cluster.bootstrap_servers, "isolation_level": "read_committed"}
-        found: list[bytes] = []
+def test_a_program_with_confluent_kafka_ends_if_its_transaction_takes_too_long(klamm: Kit) -> None:
+    """Its next start writes the invoices."""
+    program = PROGRAMS[1].replace("127.0.0.1:9092", klamm.bootstrap_servers)
+    klamm.topic("orders").seed(["a", "b"])
+    commit = klamm.on("EndTxn").hold()
+    with subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.PIPE, text=True) as first:
         try:
-            with Consumer("invoices", auto_offset_reset="earliest", **settings) as invoices:
-                while len(found) < len(wanted) and running.poll() is None:
-                    found += [record.value for records in invoices.poll(100).values() for record in records]
+            commit.wait()
+            klamm.time.advance(seconds=61)
+            commit.release()
+            assert "_FENCED" in first.communicate(timeout=60)[1]
         finally:
-            running.kill()
-            errors = running.communicate()[1]
-        assert found == [b"invoice for " + order for order in wanted], errors
+            first.kill()
+    klamm.run([sys.executable, "-c", program])
+    klamm.group("billing").wait_caught_up()
+    assert [record.text for record in klamm.topic("invoices").records()] == ["invoice for a", "invoice for b"]
 
 
 def run_with_aiokafka(klamm: Kit, name: str = "billing-1") -> None:

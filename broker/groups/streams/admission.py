@@ -3,7 +3,7 @@ Pure.
 
 The answers are those of Apache Kafka's GroupMetadataManager, with one exception. Kafka keeps the first topology of a
 group forever. Here a member may bring another one if the group has no other member, or only static ones that
-have stopped.
+have stopped. Test clusters make no such exception.
 """
 
 from __future__ import annotations
@@ -29,15 +29,20 @@ from .topology import Tasks, Topology
 logger = logging.getLogger(__name__)
 
 
-def admit(change: GroupChange, request: StreamsHeartbeatRequest, max_size: int, dead_id: str | None) -> Refused | None:
+def admit(
+    change: GroupChange, request: StreamsHeartbeatRequest, max_size: int, dead_id: str | None, keeps_topology: bool
+) -> Refused | None:
     """Adds to the change what the request says about its member. After a refusal the change must be dropped.
 
     :param dead_id: a static member that another process may replace although it has not left.
+    :param keeps_topology: even an empty group refuses another topology, as in Kafka.
     """
     if request.topology is None:
         refusal = _check_member(change, request)
     else:
-        refusal = _take_place(change, request, max_size, dead_id) or _take_topology(change, request, request.topology)
+        refusal = _take_place(change, request, max_size, dead_id) or _take_topology(
+            change, request, request.topology, keeps_topology
+        )
     if refusal is not None:
         return refusal
     if request.shutdown_application:
@@ -96,14 +101,19 @@ def _take_place(
     return None
 
 
-def _take_topology(change: GroupChange, request: StreamsHeartbeatRequest, topology: Topology) -> Refused | None:
+def _take_topology(
+    change: GroupChange, request: StreamsHeartbeatRequest, topology: Topology, keeps: bool
+) -> Refused | None:
     """A member with an older epoch of the topology may stay; it is told that its own is stale."""
     state = change.state
     if state.exists and topology == state.topology:
         return None
     others = state.members.keys() - {request.member_id}
-    if others and topology.epoch < state.topology.epoch:
+    if (others or keeps) and topology.epoch < state.topology.epoch:
         return None
+    if keeps and state.exists:
+        message = f"Topology updates are not supported, as in Kafka. Delete group {state.group_id}, or use another one."
+        return Refused(ErrorCode.INVALID_REQUEST, message)
     if any(state.current(one).member_epoch != LEAVE_FOR_A_WHILE_EPOCH for one in others):
         return Refused(
             ErrorCode.INVALID_REQUEST,

@@ -68,6 +68,7 @@ class StreamsGroup:
         wall_ms: Callable[[], int],
         pace: HeartbeatPace,
         is_connected: IsConnected,
+        keeps_topology: bool = False,
     ) -> None:
         self.group_id = group_id
         self._state = StreamsGroupState(group_id)
@@ -78,6 +79,7 @@ class StreamsGroup:
         self._pending: PendingAppends[tuple[GroupChange, int]] = PendingAppends()  # with the time of the decision
         self._deadlines = MemberDeadlines()
         self._has_untimed_members = False  # members were loaded, and have no deadlines yet
+        self._keeps_topology = keeps_topology
         self._succession: Succession[StreamsHeartbeatRequest] = Succession(is_connected)
         self._epoch_since_wall_ms = -1  # when the group got its epoch; -1: unknown
 
@@ -212,7 +214,7 @@ class StreamsGroup:
             self._succession.wait(ticket, Successor(request, asked_ms, dead_from_ms))
             return []
         change, member_id = GroupChange(self._state), request.member_id
-        refusal = admit(change, request, self._max_size, holder_id)
+        refusal = admit(change, request, self._max_size, holder_id, self._keeps_topology)
         if refusal is not None:
             return [Reply(ticket, StreamsHeartbeatResult(*refusal))]
         if request.member_epoch < JOIN_EPOCH:

@@ -24,7 +24,6 @@ _FENCED_VERSION: Final = 2
 async def handle(request: Any, context: RequestContext) -> Any:
     """Adds the partition of __consumer_offsets that belongs to the group. Creates the topic if it is missing."""
     broker = context.broker
-    context.begun.transactional_id = request.transactional_id
     if OFFSETS_TOPIC not in broker.image().topics:
         await context.groups.find(request.group_id)
     error = await context.transactions.add_group(

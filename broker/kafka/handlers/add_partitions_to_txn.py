@@ -33,7 +33,6 @@ async def handle(request: Any, context: RequestContext) -> Any:
     """Adds all partitions of a transaction or none."""
     schema = context.schema
     if context.api_version < _BATCHED_VERSION:
-        context.begun.transactional_id = request.v3_and_below_transactional_id
         added = AddPartitionsRequest(
             transactional_id=request.v3_and_below_transactional_id,
             producer_id=ProducerId(request.v3_and_below_producer_id),

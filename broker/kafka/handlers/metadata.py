@@ -14,8 +14,7 @@
     12   topics requested by id; if one is, topics requested by name are ignored
     13   an error for the whole response (KIP-1102), which is never set
 
-If the request creates a missing topic, the response usually describes it, unlike in Apache Kafka. `new_topics.py` says
-when it is UNKNOWN_TOPIC_OR_PARTITION at first, as there.
+As in Apache Kafka, the request that creates a missing topic gets UNKNOWN_TOPIC_OR_PARTITION, and the client asks again.
 """
 
 from __future__ import annotations
@@ -73,13 +72,9 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     hidden = [name for name in names if name not in visible]
     names = [name for name in names if name in visible]
     if get(request, "allow_auto_topic_creation", True):
-        refused = await context.commands.create_missing(names)
+        refused = await context.commands.create_missing(names, slowly=True)
         hidden += refused
         names = [name for name in names if name not in refused]
-        newer = admin.image()
-        created = [name for name in names if name not in image.topics and name in newer.topics]
-        if created and await context.broker.new_topics.may_describe(newer, created):
-            image = newer
     return await _response(request, context, image, names, (), hidden)
 
 

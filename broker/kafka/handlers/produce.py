@@ -12,7 +12,6 @@ Batches of formats 0 and 1 are refused with UNSUPPORTED_FOR_MESSAGE_FORMAT, wher
 
 from __future__ import annotations
 
-import asyncio
 import struct
 from collections.abc import Sequence
 from functools import partial
@@ -35,7 +34,6 @@ from ...replication.transactions.verification import ProducerTransaction
 from ..context import RequestContext
 from ..route import Deferred, Parts
 from .shared.leader_hints import LeaderHints
-from .shared.transaction_errors import explained, must_be_explained
 
 FLEXIBLE: Final = 9
 KNOWS_ABORTABLE: Final = 11
@@ -215,10 +213,7 @@ def handle_any(frame: bytearray, request: Request, context: RequestContext) -> P
                 batches.append(PartitionProduce(name, topic.topic_id, index, None, view[start:end], start=start))
     outcomes, admitted = partitions.append(batches, request.acks, request.timeout_ms, transaction, is_tool)
     if isinstance(outcomes, list):
-        if transaction is None or not must_be_explained(outcomes, context):
-            return _response(context, request, names, outcomes)
-        explaining = asyncio.ensure_future(explained(outcomes, admitted, transaction, context))
-        return Deferred(explaining, partial(_response, context, request, names), holds_frame=True)
+        return _response(context, request, names, outcomes)
     return Deferred(outcomes, partial(_response, context, request, names), partitions.holds(admitted, transaction))
 
 

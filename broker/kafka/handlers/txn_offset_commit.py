@@ -8,10 +8,6 @@
 
 Producers older than version 2 may crash at COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296). They get
 COORDINATOR_NOT_AVAILABLE.
-
-INVALID_PRODUCER_EPOCH and INVALID_PRODUCER_ID_MAPPING become ILLEGAL_GENERATION. The transaction may only have taken
-too long, but Kafka's clients stop for good after these errors. After the other one they abort, and the answer to that
-says if they must stop.
 """
 
 from __future__ import annotations
@@ -36,7 +32,6 @@ from .shared.committed_topics import topic_names
 from .shared.fields import leader_epoch
 
 _LOADING_VERSION: Final = 2
-_GENERATION_VERSION: Final = 3
 _ABORTABLE_VERSION: Final = 4
 _ADDING_VERSION: Final = 5
 _MEMBER_EPOCH_VERSION: Final = 6
@@ -104,8 +99,6 @@ def _commit(
 def error_for_client(error: ErrorCode, version: int) -> ErrorCode:
     if error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and version < _LOADING_VERSION:
         return ErrorCode.COORDINATOR_NOT_AVAILABLE
-    if error in (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_PRODUCER_ID_MAPPING):
-        return ErrorCode.ILLEGAL_GENERATION if version >= _GENERATION_VERSION else ErrorCode.INVALID_PRODUCER_EPOCH
     return error
 
 

@@ -9,10 +9,6 @@ from klamm.broker.kafka.client_library import CLIENT_CASES
 from campaigns.holes.catalog import Hole
 
 SWITCHES: Final = {
-    "late-record": ("context.library is ClientLibrary.LIBRDKAFKA and any(", "False and any("),
-    "fenced-after-time-out": ("context.library is ClientLibrary.GIVES_UP", "False"),
-    "abort-after-time-out": ("return not result.error and (", "return False and ("),
-    "abort-without-partitions": ("bool(context.begun.transactional_id == abort.transactional_id)", "False"),
     "offset-fetch-reconnect": ("result.error in _MOVED and context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "overtaking-batch": ("if overtaken is None:\n            return None", "if True:\n            return None"),
     "unknown-producer": ("is_first_leader or header.producer_id <= self.forgotten_up_to", "True"),
@@ -20,7 +16,7 @@ SWITCHES: Final = {
     "any-sequence-after-a-minute": ("is_unknown and refused.gave_up(topic_id, number, header, now_ms)", "False"),
     "produce-version-0": (", advertised_min_version=0", ""),
     "max-timestamp": ("set_create_time(changed, newest)", "pass"),
-    "repeated-commit": (" or request.commits == state.is_commit\n", "\n"),
+    "repeated-commit": ("bumps or (request.commits and state.is_commit)", "bumps"),
     "record-attributes": ("if data[position] > 0x7F:", "if False:"),
     "empty-batches": ("if _EMPTY_LENGTH not in data:", "if True:"),
     "join-of-replaced-group": (

@@ -17,6 +17,7 @@ INDEX = "broker/kafka/client_library.py"
 MARKER = re.compile(r"# client case: (\S+)")
 LIBRARIES = re.compile(r"librdkafka|kafka-python|aiokafka|franz-go|sarama|kafkajs|kafka-go", re.IGNORECASE)
 ONLY_EXPLAIN = {
+    "broker/faults/injection.py",
     INDEX,
     "broker/kafka/route.py",
     "broker/kafka/stalled_producers.py",

@@ -123,7 +123,7 @@ async def _read(client: KafkaClient, row: Row) -> str:
     else:
         response = decode_response(api, version, body)
         errors = set(errors_in(response))
-    if api == "metadata" and not row.has_topic:  # the topic is created; a race decides whether this response has it
+    if api == "metadata" and not row.has_topic:  # the topic is created, but this response lacks it
         errors.discard(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     if errors:
         return names_of(errors)

@@ -142,6 +142,19 @@ def test_the_session_of_a_killed_member_ends_and_a_healthy_one_stays(
         assert "lost" not in healthy.events
 
 
+def test_a_killed_static_member_keeps_its_place_as_in_kafka(klamm: Kit, run: Run) -> None:
+    static = {**CONSUMER, "group.instance.id": "one"}
+    klamm.topic("orders")
+    doomed = run(KAFKA_MEMBER, static)
+    klamm.group("billing").wait_stable(1)
+    kill(doomed)
+    with closing(Member(klamm, static)) as early:
+        early.poll_until(lambda: [each for each in klamm.requests() if each.error == "UNRELEASED_INSTANCE_ID"])
+    klamm.time.end_dead_sessions()
+    with closing(Member(klamm, static)) as successor:
+        successor.poll_until(lambda: successor.has(1))
+
+
 def test_a_member_whose_heartbeat_is_held_loses_its_session(klamm: Kit) -> None:
     klamm.topic("orders")
     with closing(Member(klamm, CLASSIC)) as member:

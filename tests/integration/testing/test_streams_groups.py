@@ -32,6 +32,7 @@ class StreamThread:
     def __init__(self, klamm: Kit) -> None:
         self._klamm = klamm
         self.epoch = 0
+        self.part = PART
         self.partitions: tuple[int, ...] = ()
 
     def _call(self, name: str, version: int, **fields: Any) -> Any:
@@ -52,7 +53,7 @@ class StreamThread:
             0,
             member_epoch=self.epoch,
             rebalance_timeout=timedelta(minutes=5),
-            topology=None if self.epoch else {"subtopologies": [PART]},
+            topology=None if self.epoch else {"subtopologies": [self.part]},
             active_tasks=active,
             standby_tasks=[],
             warmup_tasks=[],
@@ -93,6 +94,12 @@ def test_the_kit_waits_for_a_streams_group_and_disturbs_it(klamm: Kit, thread: S
     thread.start()
     klamm.on("OffsetCommit").evict()
     assert thread.commit(3) is ErrorCode.UNKNOWN_MEMBER_ID
+
+
+def test_an_empty_group_refuses_another_topology_as_in_kafka(klamm: Kit, thread: StreamThread) -> None:
+    klamm.group("count").evict()
+    thread.epoch, thread.part = 0, {**PART, "state_changelog_topics": []}
+    assert thread.heartbeat() is ErrorCode.INVALID_REQUEST
 
 
 def test_a_queue_cannot_be_rebalanced(klamm: Kit) -> None:

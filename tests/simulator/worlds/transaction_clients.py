@@ -201,8 +201,6 @@ class Copier:
             raise Deposed(f"EndTxn: {response.error.name}")
         transaction.confirmed = commits
         self._joined.clear()
-        if self.version == 1 and self._is_overdue():
-            self._is_alone = False  # the coordinator has raised the epoch, which this protocol cannot tell
         if self.version == 2:
             if response.producer_epoch != self._epoch or response.producer_id != self._producer_id:
                 self._sequences.clear()

@@ -159,6 +159,16 @@ def test_an_error_is_for_the_selected_partition_or_for_all(run: Callable[[Test],
 
 
 @pytest.mark.slow
+def test_a_version_that_kafka_4_has_removed_closes_the_connection(run: Callable[[Test], None]) -> None:
+    async def test(listener: FaultyListener, client: KafkaClient) -> None:
+        await client.call("offset_fetch", 1, group_id="g", topics=())
+        with pytest.raises((asyncio.IncompleteReadError, ConnectionError)):
+            await client.call("offset_fetch", 0, group_id="g", topics=())
+
+    run(test)
+
+
+@pytest.mark.slow
 def test_an_old_client_gets_no_error_that_it_cannot_know(run: Callable[[Test], None]) -> None:
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         await listener.add("Produce", error("TRANSACTION_ABORTABLE"), times=2)

@@ -15,9 +15,9 @@ from klamm.broker.kafka.client_library import ClientLibrary, library_of
         ("confluent-kafka-python", "2.16.2-rdkafka-2.16.2", ClientLibrary.LIBRDKAFKA),
         ("confluent-kafka-go", "2.15.0", ClientLibrary.LIBRDKAFKA),
         ("confluent-kafka-dotnet", "2.15.0", ClientLibrary.LIBRDKAFKA),
-        ("kafka-python", "3.0.13", ClientLibrary.GIVES_UP),
+        ("kafka-python", "3.0.13", ClientLibrary.OTHER),
         ("apache-kafka-java", "4.3.1", ClientLibrary.OTHER),
     ],
 )
 def test_a_library_is_known_by_its_name(name: str, version: str, library: ClientLibrary) -> None:
-    assert library_of(SimpleNamespace(client_software_name=name, client_software_version=version), 3) is library
+    assert library_of(SimpleNamespace(client_software_name=name, client_software_version=version)) is library

@@ -41,6 +41,20 @@ def run(test: Callable[[Controllers], Awaitable[None]]) -> None:
     run_virtual(main)
 
 
+def test_a_slow_creation_begins_after_the_response_and_can_be_awaited() -> None:
+    async def test(controllers: Controllers) -> None:
+        creation = controllers._creation
+        creation.delay_s = 0.1
+        assert await controllers.waited("quick") == 0.01
+        await creation.create(["slow"], controllers._submit, wait=True, slowly=True)
+        await asyncio.sleep(0.09)
+        assert controllers.commands == [["quick"]]
+        await creation.finish()
+        assert controllers.commands == [["quick"], ["slow"]]
+
+    run(test)
+
+
 def test_a_request_that_asks_for_the_same_topics_waits_for_the_same_command() -> None:
     async def test(controllers: Controllers) -> None:
         waits = await asyncio.gather(

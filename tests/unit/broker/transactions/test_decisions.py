@@ -130,32 +130,28 @@ def test_an_unknown_id_and_an_unknown_producer_are_refused(protocol: int) -> Non
     [
         ("PrepareCommit", True, OK),
         ("CompleteCommit", True, OK),
-        ("CompleteAbort", False, OK),
+        ("CompleteAbort", False, "PRODUCER_FENCED"),
         ("CompleteAbort", True, "PRODUCER_FENCED"),
         ("CompleteCommit", False, "PRODUCER_FENCED"),
         ("Empty", True, "PRODUCER_FENCED"),
         ("Ongoing", True, "PRODUCER_FENCED"),
     ],
 )
-def test_t5_an_end_with_protocol_2_can_be_repeated_with_protocol_1(state: str, commits: bool, expected: str) -> None:
+def test_t5_a_commit_with_protocol_2_can_be_repeated_with_protocol_1(state: str, commits: bool, expected: str) -> None:
     """Flink's sink does so after each crash. Told that it is fenced, it reports a loss of data."""
     before = state_of(state)
     assert outcome(before, end(before, commits=commits, epoch=EPOCH - 1, protocol=1)) == expected
 
 
-def test_after_its_time_out_a_transaction_can_still_be_aborted() -> None:
-    """So a producer that was too slow goes on after an abort, and is not fenced."""
+def test_after_its_time_out_a_transaction_can_only_be_aborted_and_only_with_protocol_2() -> None:
     context = TransactionalId().context
     for title in ("PrepareAbort", "CompleteAbort"):
         before = state_of(title, timed_out=True)
-        for protocol in (1, 2):
-            late = end(before, commits=True, epoch=EPOCH - 1, protocol=protocol)
-            assert outcome(before, late) == "TRANSACTION_ABORTABLE"
-            assert outcome(before, end(before, commits=False, epoch=EPOCH - 1, protocol=protocol)) == OK
-        unknown = "INVALID_PRODUCER_ID_MAPPING"  # which older clients survive
-        for protocol, expected in ((1, unknown), (2, "PRODUCER_FENCED")):
+        for protocol, commit, abort in ((1, "PRODUCER_FENCED", "PRODUCER_FENCED"), (2, "TRANSACTION_ABORTABLE", OK)):
+            assert outcome(before, end(before, commits=True, epoch=EPOCH - 1, protocol=protocol)) == commit
+            assert outcome(before, end(before, commits=False, epoch=EPOCH - 1, protocol=protocol)) == abort
             request = AddPartitionsRequest("t", *BEFORE, (PARTITION,), client_version=protocol)
-            assert outcome(before, decide(request, before, context)) == expected
+            assert outcome(before, decide(request, before, context)) == "PRODUCER_FENCED"
         again = decide(InitProducerIdRequest("t", 30_000, *BEFORE), state_of("CompleteAbort", timed_out=True), context)
         assert again.response == ProducerResult(ErrorCode.NONE, ID, ProducerEpoch(EPOCH))
 

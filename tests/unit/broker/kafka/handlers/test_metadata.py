@@ -143,7 +143,7 @@ def test_topics_come_to_be_when_they_are_asked_for(version: int) -> None:
         assert not handlers.controllers.commands
     response = handlers.ask("metadata", version, topics=wanted, allow_auto_topic_creation=True)
     assert dict(zip(names(response), errors(response), strict=True)) == {
-        "new": NONE,
+        "new": KafkaErrorCode.unknown_topic_or_partition,  # as in Kafka, although this request has created it
         "no good": KafkaErrorCode.invalid_topic_exception,
         "__consumer_offsets": KafkaErrorCode.unknown_topic_or_partition,  # the coordinator creates it
         "__cluster_metadata": KafkaErrorCode.unknown_topic_or_partition,
@@ -153,17 +153,6 @@ def test_topics_come_to_be_when_they_are_asked_for(version: int) -> None:
     response = handlers.ask("metadata", version, topics=[{"name": "new"}])
     assert errors(response) == [NONE]
     assert response.topics[0].partitions[0].leader_id == 1
-
-
-def test_a_topic_that_was_just_deleted_is_unknown_once_although_it_is_created_again() -> None:
-    handlers = handlers_of(1)
-    without = handlers.image
-    earlier = handlers_of(1)
-    earlier.cluster.create_topic("a", 1, 1)
-    for image in (earlier.image, without):
-        handlers.broker.new_topics.metadata_applied(image)
-    for expected in (KafkaErrorCode.unknown_topic_or_partition, NONE):
-        assert errors(handlers.ask("metadata", topics=[{"name": "a"}], allow_auto_topic_creation=True)) == [expected]
 
 
 def test_nobody_waits_for_a_new_topic_while_there_is_no_controller() -> None:
@@ -323,8 +312,8 @@ def test_a_client_that_names_a_topic_is_told_the_leader_once_there_is_a_new_one(
             asyncio.create_task(handlers.ask_async("metadata", newest, topics=[asked]))
             for asked in ({"name": "led"}, {"topic_id": topics["led"].topic_id, "name": None})
         ]
-        created = await handlers.ask_async("metadata", newest, topics=[{"name": "missing"}])
-        assert errors(created) == [NONE]  # it is created, without waiting for the others
+        await handlers.ask_async("metadata", newest, topics=[{"name": "missing"}])
+        assert "missing" in handlers.image.topics  # it is created, without waiting for the others
         for asked in (None, []):  # as administrators ask
             response = await handlers.ask_async("metadata", newest, topics=asked)
             assert leader in {broker.node_id for broker in response.brokers}

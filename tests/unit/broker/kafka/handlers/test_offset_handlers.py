@@ -245,12 +245,10 @@ def test_txn_offset_commit_of_producers_that_do_not_expect_to_hear_of_loading(
 
 
 @pytest.mark.parametrize("version", versions_of("txn_offset_commit"))
-def test_t26_a_producer_whose_transaction_took_too_long_is_told_to_abort_not_to_stop(version: int) -> None:
-    """Java's client and librdkafka never go on after INVALID_PRODUCER_EPOCH."""
+def test_t26_a_producer_whose_transaction_took_too_long_hears_that_its_epoch_is_outdated(version: int) -> None:
     made, _ = handlers(commit=[ErrorCode.INVALID_PRODUCER_EPOCH] * 2)
     response = made.ask("txn_offset_commit", version, **commit_values(made, 10 if version >= 6 else 8, "a"))
-    expected = ErrorCode.ILLEGAL_GENERATION if version >= 3 else ErrorCode.INVALID_PRODUCER_EPOCH
-    assert [each.error_code for each in response.topics[0].partitions] == [expected] * 2
+    assert [each.error_code for each in response.topics[0].partitions] == [ErrorCode.INVALID_PRODUCER_EPOCH] * 2
 
 
 # --- OffsetFetch ------------------------------------------------------------------------------------------------

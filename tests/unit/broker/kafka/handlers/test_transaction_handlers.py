@@ -10,7 +10,6 @@ import pytest
 from harness.kafka_handlers import Handlers, versions_of
 from harness.metadata_cluster import MetadataCluster
 from klamm.broker.coordination.client_connection import ClientConnection
-from klamm.broker.kafka.client_library import ClientLibrary
 from klamm.broker.kafka.handlers.add_partitions_to_txn import TRANSACTIONS_MAX
 from klamm.broker.transactions.marker_writer import EndedTransaction
 from klamm.broker.transactions.requests import (
@@ -123,11 +122,11 @@ def test_the_end_of_a_transaction(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", versions_of("end_txn"))
-def test_t26_a_commit_after_the_time_out_gets_an_error_that_streams_and_older_producers_survive(version: int) -> None:
+def test_t26_a_commit_after_the_time_out_fences_the_producer(version: int) -> None:
     """Kafka Streams 4.3 stops for good after TRANSACTION_ABORTABLE, and makes a new producer after PRODUCER_FENCED."""
     made, _ = handlers(ProducerResult(ErrorCode.TRANSACTION_ABORTABLE))
     request = {"transactional_id": "payments", "producer_id": 5, "producer_epoch": 2, "committed": True}
-    expected = ErrorCode.PRODUCER_FENCED if version >= 4 else ErrorCode.INVALID_PRODUCER_ID_MAPPING
+    expected = ErrorCode.PRODUCER_FENCED if version >= 2 else ErrorCode.INVALID_PRODUCER_EPOCH
     assert made.ask("end_txn", version, **request).error_code.value == expected.value
 
 
@@ -232,25 +231,6 @@ class Groups:
     async def find(self, group_id: str) -> BrokerId:
         self.found.append(group_id)
         return BrokerId(1)
-
-
-def test_t1_librdkafka_is_never_led_to_believe_that_it_has_aborted_what_it_may_have_committed() -> None:
-    made, coordinator = handlers(None, groups=Groups())
-    made.library = ClientLibrary.LIBRDKAFKA
-    sender = {"transactional_id": "payments", "producer_id": 5, "producer_epoch": 2}
-
-    def begin() -> None:
-        coordinator.response = ErrorCode.GROUP_AUTHORIZATION_FAILED
-        made.ask("add_offsets_to_txn", 0, **sender, group_id="g")
-        coordinator.response = ProducerResult(ErrorCode.INVALID_TXN_STATE)
-
-    def end(*, committed: bool) -> ErrorCode:
-        return ErrorCode(made.ask("end_txn", 1, **sender, committed=committed).error_code.value)
-
-    begin()
-    assert end(committed=False) is ErrorCode.INVALID_PRODUCER_ID_MAPPING, "after which its abort succeeds"
-    begin()
-    assert end(committed=True) is end(committed=False) is ErrorCode.INVALID_TXN_STATE
 
 
 @pytest.mark.parametrize("version", versions_of("add_offsets_to_txn"))
