@@ -58,6 +58,7 @@ class ClusterObserver:
         self._layout = layout
         self._is_running = is_running
         self._channels: dict[str, grpc.Channel] = {}
+        self._stubs: dict[str, tuple[grpc.Channel, BrokerStub]] = {}
 
     def __enter__(self) -> ClusterObserver:
         return self
@@ -80,7 +81,7 @@ class ClusterObserver:
 
     def ask_broker(self, spec: NodeSpec, timeout_s: float = CALL_SECONDS) -> DescribeClusterResponse | None:
         """Returns the cluster as this broker sees it, or None if it does not respond."""
-        call = BrokerStub(self._channel(spec)).DescribeCluster
+        call = self._broker(spec).DescribeCluster
         return _response(call, DescribeClusterRequest(), timeout_s)
 
     def ask_controller(self, spec: NodeSpec, timeout_s: float = CALL_SECONDS) -> DescribeQuorumResponse | None:
@@ -121,7 +122,7 @@ class ClusterObserver:
         request = MetadataRequest(topics=topics or (), all_topics=topics is None)
 
         def ask(spec: NodeSpec) -> MetadataResponse | None:
-            return _response(BrokerStub(self._channel(spec)).GetMetadata, request, CALL_SECONDS)
+            return _response(self._broker(spec).GetMetadata, request, CALL_SECONDS)
 
         responses = (ask(spec) for spec in self._running(self._layout.brokers))
         return max(_present(responses), key=lambda response: response.metadata_end_offset, default=None)
@@ -157,10 +158,17 @@ class ClusterObserver:
         return found
 
     def _list_offsets(self, spec: NodeSpec, request: ListOffsetsRequest) -> ListOffsetsResponse | None:
-        return _response(BrokerStub(self._channel(spec)).ListOffsets, request, CALL_SECONDS)
+        return _response(self._broker(spec).ListOffsets, request, CALL_SECONDS)
 
     def _running(self, specs: Iterable[NodeSpec]) -> list[NodeSpec]:
         return [spec for spec in specs if self._is_running(spec)]
+
+    def _broker(self, spec: NodeSpec) -> BrokerStub:
+        """Stubs are kept, because making one takes longer than a call."""
+        channel, known = self._channel(spec), self._stubs.get(spec.name)
+        if known is None or known[0] is not channel:
+            known = self._stubs[spec.name] = channel, BrokerStub(channel)
+        return known[1]
 
     def _channel(self, spec: NodeSpec) -> grpc.Channel:
         if spec.name not in self._channels:
