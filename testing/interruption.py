@@ -204,11 +204,13 @@ class Interruption(Fault):
 
 
 def await_idle(client: KitClient, deadline: float) -> None:
-    """Waits until the clients have sent only routine requests for a moment, or until the deadline."""
+    """Waits until the clients have sent only heartbeats and empty fetches for a moment, or until the deadline."""
     began = monotonic()
 
     def is_idle() -> bool:
-        times = (each.answered or each.began for each in client.requests() if not each.is_routine)
+        # An evicted member that is busy keeps sending heartbeats, which fail.
+        work = (each for each in client.requests() if not each.is_routine and each.api not in _HEARTBEATS)
+        times = (each.answered or each.began for each in work)
         return monotonic() - max(began, max(times, default=began)) >= _IDLE_SECONDS
 
     poll(is_idle, deadline=deadline)

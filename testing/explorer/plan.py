@@ -108,6 +108,7 @@ _RANK_OF_RESTART_PAIRS: Final = 6.5
 _RANK_OF_REFUSAL_KILL: Final = 4.5
 _RANK_OF_SLOW_PARTITION: Final = 5.0
 _SLOW_PARTITIONS_MAX: Final = 3
+_NEVER_MIXED: Final = ("refusal", "bad_record", "second_copy")
 _NEED_RESTARTS: Final = ("kill", "refusal_kill", "second_copy")
 _NEED_SEVERAL_BROKERS: Final = ("kill_broker", "move_leader", "move_coordinator")
 _COMMIT_WAIT_SECONDS_MAX: Final = 6.0
@@ -260,12 +261,12 @@ def _restart_pairs(targets: Sequence[Target]) -> Iterator[tuple[float, Trial]]:
 
 def _mixtures(ranked: Sequence[tuple[float, Trial]], options: Options) -> Iterator[Trial]:
     """Returns two or three faults for each seed, preferring the promising ones. Faults that excuse a failure are never
-    mixed with others.
+    mixed with others, nor is a second copy, whose own requests the others would hit.
     """
     pool = [
         (trial[0], 1 / (2 + rank))
         for rank, trial in ranked
-        if len(trial) == 1 and isinstance(trial[0], FaultRule) and family_of(trial[0]) not in ("refusal", "bad_record")
+        if len(trial) == 1 and isinstance(trial[0], FaultRule) and family_of(trial[0]) not in _NEVER_MIXED
     ]
     for seed in range(options.seed, options.seed + options.seeds if pool else 0):
         dice = Random(seed)

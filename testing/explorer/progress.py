@@ -5,9 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Final
 
 from .trial import MIXED, Run, Trial, kind_of
+
+_BEST_COUNT: Final = 3
+"""Kills at different requests find different bugs, and a slow test must get to them as well."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +38,8 @@ class Progress:
     def order(self, plan: Sequence[Trial]) -> tuple[list[Trial], list[Trial]]:
         """Returns the trials that run whatever the clock says, and the others.
 
-        The former are those that failed last time, and a new one of each kind. Those that have passed come last.
+        The former are those that failed last time, a new one of each kind, and the best few of the other new ones.
+        Those that have passed come last.
         """
         passed = self.passed_of(plan)
         first = [trial for trial in plan if _name(trial) in self.failed]
@@ -44,6 +48,7 @@ class Progress:
             if trial not in passed and kind_of(trial) not in kinds:
                 kinds.add(kind_of(trial))
                 first.append(trial)
+        first += [trial for trial in plan if trial not in passed and trial not in first][:_BEST_COUNT]
         return first, sorted((trial for trial in plan if trial not in first), key=passed.__contains__)
 
     def after(self, plan: Sequence[Trial], tried: Mapping[Trial, bool]) -> Progress:

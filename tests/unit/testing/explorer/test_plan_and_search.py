@@ -206,7 +206,9 @@ def test_the_summary_says_what_share_of_the_plan_was_tried() -> None:
 
 def test_one_fault_of_each_kind_is_tried_whatever_the_clock_says() -> None:
     exploration = explore(failing(lambda trial: False), read_options(seconds=0.1))
-    assert sorted(map(kind_of, exploration.tried)) == sorted(set(map(kind_of, exploration.plan)) - {"mixed"})
+    kinds, tried = set(map(kind_of, exploration.plan)) - {"mixed"}, list(map(kind_of, exploration.tried))
+    assert set(tried[: len(kinds)]) == kinds and len(tried) < len(exploration.plan)
+    assert tried.count("kill") >= 3  # before a commit, after it, and before a write
 
 
 def test_searches_resume_until_the_plan_is_covered_and_then_begin_again() -> None:
