@@ -453,6 +453,18 @@ class Oracles:
             # The leader's log start may have gone back since its answer: a killed process forgets its latest deletion.
             deletions = self.commits.of(partition).deletions.values()
             leader_start = max([0, *deletions, *(each.log.log_start_offset for each in theirs)])
+            leader = self.world.brokers[leader_id]
+            if (
+                theirs
+                and partition in self.logs.compacted
+                and self.world.damage.has_hit(leader, self.logs.name(partition))
+            ):
+                # A leader that has rebuilt its epochs from the batches lets an epoch end where compaction left a gap.
+                # The follower then cuts records that are in the leader's history, but no longer in its files.
+                kept = batches_on_disk(leader.disk, theirs[0].log.directory, theirs[0].log.log_end_offset, None)
+                leader_start = max(
+                    leader_start, next((each.base_offset for each in kept if each.next_offset > offset), 0)
+                )
         if damaged or (
             restarted and (partition in self.logs.compacted or (replica is not None and replica.is_half_emptied))
         ):
