@@ -25,7 +25,8 @@ def check_owner(folder: Path) -> None:
     if found.st_uid != os.geteuid() or is_shared:
         raise ClusterStateError(
             f"{folder} belongs to another user, or others may write to it, so they could make a cluster there read "
-            "or overwrite your files; choose another folder, or make it yours and run `chmod go-w` on it"
+            "or overwrite your files; make it yours and run `chmod go-w` on it, or choose a folder in your home "
+            "directory: `export KLAMM_FOLDER=~/klamm-cluster`. On WSL's Windows drives (/mnt/c), only the latter works"
         )
 
 
