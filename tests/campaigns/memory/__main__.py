@@ -3,7 +3,10 @@
 For each attack, it prints by how much the server's memory grew at its peak, and how many times as long the other user's
 writes took as just before (medians, over Kafka's protocol and over gRPC): while the attacker was filling the buffer,
 and while it held it. The exit code is 1 if the memory left its limit, or if writes took more than three times as long
-in either phase. Attacker, writer and servers share this machine, so the first figure also shows its lack of cores.
+in either phase.
+
+An attack is repeated until each figure has enough samples. On Linux, one core is kept for the attacker in all
+phases, so that the writes are slowed by what the server does for it, and not by the attacker's own work.
 """
 
 from __future__ import annotations
@@ -32,20 +35,27 @@ from klamm.deploy.local import LocalCluster
 
 SLOWDOWN_MAX: Final = 3.0
 _WRITES: Final = 25
+_ROUNDS_MAX: Final = 4
+_CORES: Final = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 _RECORD: Final = os.urandom(500_000)
 Write = Callable[[], object]
 
 
-def _seconds(writes: Sequence[Write], goes_on: Callable[[int], bool]) -> list[float]:
-    """The median time of each kind of write."""
-    samples: list[list[float]] = [[] for _ in writes]
-    while not samples[0] or goes_on(len(samples[0])):
+def _sample(writes: Sequence[Write], samples: Sequence[list[float]], goes_on: Callable[[int], bool]) -> None:
+    """Adds the times of each kind of write to its list. `goes_on` is told how many were added."""
+    count = 0
+    while not count or goes_on(count):
         for write, taken in zip(writes, samples, strict=True):
             begun = time.perf_counter()
             write()
             taken.append(time.perf_counter() - begun)
+        count += 1
         time.sleep(0.02)
-    return [median(each) for each in samples]
+
+
+def _pin(pid: int, cores: Sequence[int]) -> None:
+    if sys.platform == "linux" and len(_CORES) > 1:
+        os.sched_setaffinity(pid, cores)
 
 
 @contextmanager
@@ -68,31 +78,45 @@ def _sizes(process: psutil.Process) -> Iterator[list[int]]:
 
 def measure(attack: Attack, target: Target, server: psutil.Process, writes: Sequence[Write]) -> bool:
     """Prints a line of the table. Returns True if the limits held."""
+    before, filling, holding = ([list[float]() for _ in writes] for _ in range(3))
+    growths = [_round(attack, target, server, writes, before, filling, holding)]
+    while len(filling[0]) < _WRITES and len(growths) < _ROUNDS_MAX:
+        growths.append(_round(attack, target, server, writes, before, filling, holding))
+    first, second = (
+        [median(now) / median(then) for now, then in zip(each, before, strict=True)] for each in (filling, holding)
+    )
+    is_good = max(growths) <= attack.growth_mib_max and max(*first, *second) <= SLOWDOWN_MAX
+    print(
+        f"{attack.buffer:25} {attack.name:39} {attack.server:8} +{max(growths):4} of {attack.growth_mib_max:4} MiB  "
+        f"filling {first[0]:4.1f} {first[1]:4.1f} ({len(filling[0]):3} writes)  "
+        f"holding {second[0]:4.1f} {second[1]:4.1f}{'' if is_good else '  FAILED'}",
+        flush=True,
+    )
+    return is_good
+
+
+def _round(
+    attack: Attack, target: Target, server: psutil.Process, writes: Sequence[Write], *samples: list[list[float]]
+) -> int:
+    """Attacks once, and adds to the samples of the three phases. Returns the server's growth in MiB."""
+    before, filling, holding = samples
     spawn = multiprocessing.get_context("spawn")
     has_begun, is_full = spawn.Event(), spawn.Event()
     attacker = spawn.Process(target=run_attack, args=(ATTACKS.index(attack), target, has_begun, is_full))
     time.sleep(RETURN_SECONDS + 1)  # memory that the last attack has left free would hide the growth
-    before = _seconds(writes, lambda count: count < _WRITES)
+    _sample(writes, before, lambda count: count < _WRITES)
     with _sizes(server) as sizes:
         attacker.start()
         try:
+            _pin(attacker.pid or 0, _CORES[-1:])
             assert has_begun.wait(60)
-            filling = _seconds(writes, lambda _: attacker.is_alive() and not is_full.is_set())
-            holding = _seconds(writes, lambda count: count < _WRITES)
+            _sample(writes, filling, lambda _: attacker.is_alive() and not is_full.is_set())
+            _sample(writes, holding, lambda count: count < _WRITES)
         finally:
             attacker.kill()
             attacker.join()
-    growth_mib = (max(sizes) - sizes[0]) // MIB
-    first, second = ([now / then for now, then in zip(each, before, strict=True)] for each in (filling, holding))
-    is_good = is_full.is_set() and growth_mib <= attack.growth_mib_max and max(*first, *second) <= SLOWDOWN_MAX
-    print(
-        f"{attack.buffer:25} {attack.name:39} {attack.server:8} +{growth_mib:4} of {attack.growth_mib_max:4} MiB "
-        f"(from {sizes[0] // MIB:3})  filling {first[0]:4.1f} {first[1]:4.1f}  "
-        f"holding {second[0]:4.1f} {second[1]:4.1f}"
-        f"{'' if is_good else '  FAILED'}",
-        flush=True,
-    )
-    return is_good
+    assert is_full.is_set(), f"the attack has failed: {attack.name}"
+    return (max(sizes) - sizes[0]) // MIB
 
 
 def _prepare(cluster: LocalCluster) -> None:
@@ -138,6 +162,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m campaigns.memory", description=__doc__)
     parser.add_argument("buffers", nargs="*", help="attack only these")
     wanted = parser.parse_args().buffers
+    _pin(0, _CORES[:-1])  # the servers inherit this
     with LocalCluster(1, 1, combined=True, secure=True, registry=True, spare=False) as cluster, ExitStack() as exits:
         _prepare(cluster)
         console_pid, console = _start_console(cluster, exits)

@@ -209,13 +209,14 @@ def share_sessions(count: int, partitions: int, target: Target) -> None:
         wire.read_frame(connection)
 
 
-def unfinished_calls(path: str, connections: int, calls: int, size: int, target: Target) -> None:
+def unfinished_calls(path: str, connections: int, calls: int, size: int, target: Target, pause_s: float = 0) -> None:
     message = bytes(size)
     for attempt in _times(connections):
         with attempt:
             connection = GrpcByHand(target)
             for _ in range(calls):
                 connection.call(path, message, missing_bytes=1)
+                time.sleep(pause_s)
 
 
 def _grpc_fetch(offset: int, wait_ms: int) -> bytes:
@@ -312,6 +313,9 @@ ATTACKS: Final = (
     ),
     Attack("grpc_requests", "80 waiting calls of 8 MiB", waiting_calls, 512),
     Attack("grpc_calls", "3 x 4,000 calls", partial(unfinished_calls, _PUBLISH, 3, 4_000, 1), 600),
+    Attack(
+        "grpc_calls", "the same, 2,000 a second", partial(unfinished_calls, _PUBLISH, 3, 4_000, 1, pause_s=4e-4), 600
+    ),
     Attack(
         "grpc_connections",
         "500 connections",
