@@ -223,7 +223,8 @@ class BrokerServer:
         await self._grpc.start()
         if self._kafka is not None:
             self._kafka.limits.is_cut_off = components.cut_off.refuses_clients
-            self._kafka.limits.all_places.append(components.connections.places)
+            self._kafka.limits.long_requests = components.service.memory.long_requests
+            self._kafka.limits.long_requests.places.append(self._kafka.limits.places)
             await self._kafka.serve(components.kafka_context)
         self._watching += (
             asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),

@@ -22,9 +22,9 @@ from ...cluster.security.quotas import CONNECTION_CREATION_RATE
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ...proto.kafka_types import OutdatedVersionError, WireError
 from ..access.connections import OpenConnection
+from ..access.long_requests import LONG_REQUEST_SECONDS
 from ..security.identity import NOBODY, identify
 from ..security.sasl.exchange import LoginError
-from .connection_limits import LONG_REQUEST_SECONDS
 from .dispatch import Dispatcher, Encode, Slot
 from .framing import FrameReader
 from .listener_context import ListenerContext
@@ -475,7 +475,7 @@ class Connection(asyncio.BufferedProtocol):
         seconds, login = self._now() - began, self._login
         if seconds <= LONG_REQUEST_SECONDS or self._closing or (login is not None and login.is_unauthenticated):
             return
-        if pause_ms := self._limits.pause_after_long_request(self.user, seconds):
+        if pause_ms := round(1000 * self._limits.long_requests.pause_after(self.user, seconds, self._now())):
             self.throttle(pause_ms)
 
     # --- responses -------------------------------------------------------------------------------------------

@@ -11,13 +11,13 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from ...cluster.process.bounded_log import BoundedLog
-from ...cluster.process.time_slice import TIME_SLICE_SECONDS
 from ...cluster.security.acls import normal_host
 from ...cluster.security.rates import SampledRate
 from ...transport.budget import Budget
+from ..access.long_requests import LongRequests
 from ..access.unsent_responses import UnsentResponses
 from ..listeners import KafkaConfig
 from ..membership.cut_off import CUT_OFF
@@ -33,9 +33,6 @@ PAUSED_BYTES_MAX: Final = 256 * 1024 * 1024
 """For the read buffers of the connections that wait for memory."""
 _NEARLY_EMPTY: Final = 64
 """Long polls always hold a little of the memory for requests. Up to one part in this many counts as nothing."""
-LONG_REQUEST_SECONDS: Final = 2 * TIME_SLICE_SECONDS
-_LONG_REQUEST_SECONDS_MAX: Final = 1.0
-"""If a request seems to take longer, the whole process has probably stood still."""
 
 
 class LimitedConnection(Protocol):
@@ -93,8 +90,7 @@ class ConnectionLimits:
         self._sweep: asyncio.TimerHandle | None = None
         self._is_stopped = False
         self.is_cut_off: Callable[[], bool] = lambda: False
-        self._paused_until: dict[str, float] = {}  # by user, after long requests
-        self.all_places: Final[list[Budget[Any]]] = [self.places]  # the broker adds those of its gRPC port
+        self.long_requests = LongRequests(self.places)  # the broker replaces it with the one that gRPC has, too
 
     def reconfigure(self, config: KafkaConfig) -> None:
         """Takes new limits for new connections. As in Kafka, those that are open stay."""
@@ -176,21 +172,6 @@ class ConnectionLimits:
             self._all_closed.set()
         self.places.release(connection)
         self.held(connection, 0, 0)
-
-    # --- time on the event loop ------------------------------------------------------------------------------
-
-    def pause_after_long_request(self, user: str, seconds: float) -> int:
-        """For how many milliseconds a connection must wait, after its request has blocked the event loop this long.
-
-        A request with thousands of partitions is served in one piece. If other users are connected, they then get as
-        much time. The pauses of a user add up, so more connections get it no more time.
-        """
-        if all(each.total == each.held_by(user) for each in self.all_places):
-            return 0
-        now, seconds = self.now(), min(seconds, _LONG_REQUEST_SECONDS_MAX)
-        until = max(self._paused_until.get(user, 0.0), now - seconds) + 2 * seconds
-        self._paused_until = {each: end for each, end in self._paused_until.items() if end > now} | {user: until}
-        return round(1000 * (until - now))
 
     # --- memory of responses ---------------------------------------------------------------------------------
 

@@ -32,7 +32,7 @@ class LargeResponses:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._unread: dict[Hashable, _Response] = {}
-        self.budget: Final = Budget[Hashable]("large_responses", BYTES_MAX, factor=3)
+        self.budget: Final = Budget[Hashable]("large_responses", BYTES_MAX)
         # For responses that a leader is being asked for. It stops no read of a log: that leader may be this broker.
         self.reserved_bytes = 0
         self.waiting: Final[dict[WaitingFetch, None]] = {}  # for memory, the oldest first

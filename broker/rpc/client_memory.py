@@ -8,15 +8,18 @@ the next one is read from the log, and so must a user. `memory_guard.py` counts 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import types
+from collections.abc import Callable, Coroutine, Generator
 from functools import partial
-from typing import Final
+from time import monotonic
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from ...cluster.security.acls import normal_host
 from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ...transport.budget import Budget
 from ...transport.channels import CLIENT_CALLS_MAX
+from ..access.long_requests import LONG_REQUEST_SECONDS, LongRequests
 from ..access.unsent_responses import UnsentResponses
 from ..replication.large_responses import UNREAD_MS_MAX, LargeResponses
 from ..replication.slow_appends import UNPREPARED_BYTES_MAX
@@ -29,6 +32,7 @@ UNREAD_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX // 2
 """A connection may have this much and one more response with records unread."""
 COPIES: Final = 3
 """gRPC keeps about this many of each response."""
+_CALL_BYTES: Final = 30 * 1024
 _LOOK_SECONDS: Final = 0.05
 
 
@@ -44,6 +48,13 @@ class GrpcMemory:
         self.connections: Final[dict[str, GrpcConnection]] = {}  # by peer; `ConnectionWatch` removes them
         self.expelled: Final[dict[str, str]] = {}  # peers that `ConnectionWatch` must disconnect, with the reasons
         self.turns: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # of users who must wait
+        self.long_requests: Final = LongRequests(self.calls)
+
+    @property
+    def counted_bytes(self) -> int:
+        """About how much memory these budgets account for."""
+        responses = self.responses.total + self.large.budget.total
+        return responses + 2 * self.requests.total + self.unprepared.total + _CALL_BYTES * self.calls.total
 
     def of(self, peer: str) -> GrpcConnection:
         """The connection that gRPC calls `peer`."""
@@ -69,7 +80,8 @@ class GrpcConnection:
         self.address: Final = normal_host(host), port
         self.user = self.address[0]
         self.is_expelled = False
-        self.explained_bytes = 0  # of what its socket has received since `ConnectionWatch` last looked
+        self.message_bytes = 0  # that have come out of gRPC since `ConnectionWatch` last looked
+        self.overhead_bytes = 0  # the most that an ordinary client has sent besides them
         self._memory = memory
         self._unread_bytes = 0  # of records
         self._waiting: dict[asyncio.Future[None], None] = {}
@@ -83,6 +95,35 @@ class GrpcConnection:
 
     def idle_since(self) -> float:
         return self._read_at
+
+    async def run_timed(self, work: Callable[[Any], Coroutine[Any, Any, Any]], argument: object) -> Any:
+        """Runs `work`, and pauses the user after each of its steps that blocks the event loop for long."""
+        return await self._timed(work(argument))
+
+    @types.coroutine
+    def _timed(self, work: Coroutine[Any, Any, Any]) -> Generator[Any, Any, Any]:
+        step: Callable[[Any], Any] = work.send
+        value = None
+        while True:
+            began = monotonic()
+            try:
+                awaited = step(value)
+            except StopIteration as end:
+                return end.value
+            finally:
+                value = None  # an exception would keep this frame, and the frame the exception
+                if (seconds := monotonic() - began) > LONG_REQUEST_SECONDS:
+                    self._memory.long_requests.pause_after(self.user, seconds, asyncio.get_running_loop().time())
+            try:
+                step, value = work.send, (yield awaited)
+            except BaseException as error:  # noqa: BLE001 - it is thrown into `work`
+                step, value = work.throw, error
+
+    async def wait_for_turn(self) -> None:
+        """Returns when the user's pause is over. Until then, no further request of it may be read."""
+        until = self._memory.long_requests.paused_until.get(self.user)
+        if until is not None and (seconds := until - asyncio.get_running_loop().time()) > 0:
+            await asyncio.sleep(seconds)
 
     def count_unsent(self, change: int) -> None:
         """Adds to the memory that its unread responses take."""

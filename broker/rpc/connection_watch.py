@@ -6,8 +6,9 @@ through the open files of the process, about once a second, and shuts down the s
 client that has left.
 
 gRPC also tells nothing about a request until it is complete. But the kernel counts the bytes that each socket has
-received, and `memory_guard.py` those that have come out of gRPC. The difference is what gRPC holds. That can only
-matter if the process has taken more memory, so then it looks at once.
+received, and `memory_guard.py` those that have come out of gRPC. The difference is the most that gRPC can hold. It
+also contains the overhead of HTTP/2 and TLS, for which clients get an allowance. A client could hide bytes in that, but
+not from the memory of the process: when that has grown far beyond what the budgets count, the allowance is withdrawn.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ import asyncio
 import errno
 import logging
 import os
-import resource
 import socket
 import stat
 import struct
@@ -25,12 +25,16 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
+from pathlib import Path
 from typing import Final
 
+from ...cluster.process.allocator import RETURN_SECONDS
 from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.process.open_files import grpc_connections_max
 from ...cluster.process.time_slice import TimeSlice
 from ...cluster.security.acls import normal_host
+from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX
 from ...transport.budget import Budget
 from ...transport.local_sockets import open_descriptors
 from ..listeners import GrpcLimits
@@ -46,7 +50,9 @@ CONNECTIONS_MAX: Final = 20_000
 _CHECK_SECONDS: Final = 0.1
 _CHECK_SECONDS_PER_FILE: Final = 50e-6
 """Between two checks whether a look is urgent."""
+_CHECK_SECONDS_WHILE_GROWING: Final = 0.05
 _GROWTH_BYTES: Final = 16 * 1024 * 1024
+UNEXPLAINED_BYTES_MAX: Final = REQUEST_BYTES_MAX * 3 // 4
 _PING_BYTES_PER_SECOND: Final = 32
 _RECEIVED_BYTES: Final = (0x106, struct.Struct("88xQ")) if sys.platform == "darwin" else (11, struct.Struct("128xQ"))
 """The socket options TCP_CONNECTION_INFO and TCP_INFO, with the place of the counter in them."""
@@ -64,6 +70,8 @@ class _Connection:
     since_s: float
     is_unauthenticated: bool
     received_bytes: int = 0
+    likely_bytes: int = 0  # that gRPC holds, with the allowance
+    possible_bytes: int = 0  # without it
     refusal: str = ""  # why it must be closed
 
 
@@ -80,11 +88,14 @@ class ConnectionWatch:
         self._why_all_expelled = ""  # until the next look
         self._file_count = 0
         self._looked_s = 0.0
+        self._usual_bytes = sys.maxsize  # the memory of the process when no client hides anything
+        self._closed_s = -inf  # when `arriving` last closed a connection
         self.arriving: Final = Budget("grpc_arriving", REQUEST_BYTES_MAX, close=_refuse)
         connections_max = min(grpc_connections_max() or CONNECTIONS_MAX, CONNECTIONS_MAX)
         self.places: Final = Budget(
             "grpc_connections", connections_max, factor=9, close=_refuse, order=lambda each: -each.since_s
         )
+        memory.long_requests.places.append(self.places)
         self._address: Address | None = None  # of the listener, once it runs
 
     @property
@@ -110,23 +121,25 @@ class ConnectionWatch:
         self._address = host, port
         listener: frozenset[Address] = frozenset()
         now_s = asyncio.get_running_loop().time
-        due_s, usage = now_s() + LOOK_SECONDS, _memory_usage()
+        due_s, lowest, has_grown = now_s() + LOOK_SECONDS, sys.maxsize, False
         while True:
-            await asyncio.sleep(_CHECK_SECONDS + _CHECK_SECONDS_PER_FILE * self._file_count)
-            is_urgent = self._memory.expelled or self._why_all_expelled or self._has_grown(usage)
-            if not (is_urgent or (self.is_needed and now_s() >= due_s)):
-                continue
-            listener = listener or await local_addresses(host, port)
-            began_s, usage = now_s(), _memory_usage()
+            check_s = _CHECK_SECONDS_WHILE_GROWING if has_grown else _CHECK_SECONDS
+            await asyncio.sleep(check_s + _CHECK_SECONDS_PER_FILE * self._file_count)
             try:
-                await self.look(listener, began_s)
+                resident = _resident_bytes()
+                lowest, self._usual_bytes = min(lowest, resident), min(self._usual_bytes, resident)
+                # What a closed connection has freed stays with the process for a while, and can be filled again unseen.
+                has_grown = resident - lowest >= _GROWTH_BYTES or now_s() - self._closed_s < RETURN_SECONDS
+                is_urgent = self._memory.expelled or self._why_all_expelled or has_grown
+                if not (is_urgent or (self.is_needed and now_s() >= due_s)):
+                    continue
+                listener = listener or await local_addresses(host, port)
+                began_s, lowest = now_s(), resident
+                await self.look(listener, began_s, resident)
+                pause_s = max(LOOK_SECONDS, _PAUSE_FACTOR * (now_s() - began_s))
+                due_s = now_s() + min(pause_s, self._limits.login_seconds_max)
             except OSError as error:  # it needs a file descriptor, too
                 self._log.info("grpc_connections_not_seen error=%s", error)
-            pause_s = min(max(LOOK_SECONDS, _PAUSE_FACTOR * (now_s() - began_s)), self._limits.login_seconds_max)
-            due_s = now_s() + pause_s
-
-    def _has_grown(self, before: tuple[int, int]) -> bool:
-        return any(now - then >= _GROWTH_BYTES for now, then in zip(_memory_usage(), before, strict=True))
 
     async def open_peers(self) -> set[Address]:
         """The addresses of all who are connected now. :raises OSError: no file descriptor is left for the search"""
@@ -141,7 +154,7 @@ class ConnectionWatch:
             await time_slice.pause()
         return peers
 
-    async def look(self, listener: frozenset[Address], now_s: float) -> None:
+    async def look(self, listener: frozenset[Address], now_s: float, resident_bytes: int = 0) -> None:
         """Closes the listener's connections that are too many, or too late. `now_s` is the event loop's time."""
         # A client that logs in during the search may have a connection that the search misses: it counts next time.
         earlier, self._welcome = self._welcome, set()
@@ -153,7 +166,7 @@ class ConnectionWatch:
             raise
         welcome = {_normal(peer_address(peer)) for peer in earlier | self._welcome}
         self._forget(known, expelled)
-        self._count(now_s)
+        self._count(now_s, resident_bytes)
         reasons = {_normal(peer_address(peer)): reason for peer, reason in expelled.items()}
         for socket_id, connection, reason in self._unwanted(welcome, reasons, now_s):
             self._log.info("grpc_connection_closed peer=%s:%d reason=%s", *connection.peer, reason)
@@ -170,18 +183,36 @@ class ConnectionWatch:
             del memory.expelled[peer]
             memory.connections.pop(peer, None)
 
-    def _count(self, now_s: float) -> None:
+    def _count(self, now_s: float, resident_bytes: int) -> None:
         """Counts each connection and what gRPC holds of its requests, and marks those that must go."""
         callers = {each.address: each for each in self._memory.connections.values()}
         ping_bytes, self._looked_s = int(_PING_BYTES_PER_SECOND * (now_s - self._looked_s)), now_s
+        self._usual_bytes = min(self._usual_bytes, resident_bytes)
+        unexplained_bytes = resident_bytes - self._memory.counted_bytes - self._usual_bytes
+        is_strict = unexplained_bytes > UNEXPLAINED_BYTES_MAX
         for socket_id, each in self._sockets.items():
             if each is not None and not each.refusal:
                 before, each.received_bytes = each.received_bytes, _received_bytes(each, socket_id)
-                user, change = each.peer[0], each.received_bytes - before - (ping_bytes if before else 0)
+                user, change, allowance, calls = (
+                    each.peer[0],
+                    each.received_bytes - before,
+                    ping_bytes * (before > 0),
+                    0,
+                )
                 if (caller := callers.get(each.peer)) is not None:
-                    user, change, caller.explained_bytes = caller.user, change - caller.explained_bytes, 0
-                self.arriving.add(each, user, change)
+                    user, calls = caller.user, self._memory.calls.amount_of(caller)
+                    change, allowance = change - caller.message_bytes, allowance + caller.overhead_bytes
+                    caller.message_bytes = caller.overhead_bytes = 0
+                each.likely_bytes = max(0, each.likely_bytes + change - allowance)
+                each.possible_bytes = max(each.likely_bytes, each.possible_bytes + change if calls else 0)
+                if not each.received_bytes:  # the kernel does not count
+                    each.possible_bytes = calls * GRPC_MESSAGE_BYTES_MAX
+                self.arriving.set(each, user, each.possible_bytes if is_strict else each.likely_bytes)
                 self.places.set(each, user, 1)
+        if self.arriving.is_exceeded:
+            self._closed_s = now_s
+        elif is_strict and now_s - self._closed_s > 2 * RETURN_SECONDS:  # the broker itself has grown
+            self._usual_bytes += unexplained_bytes
         self.arriving.shed()
         self.places.shed()
 
@@ -247,10 +278,14 @@ def _refuse(connection: _Connection, reason: str) -> None:
     connection.refusal = reason
 
 
-def _memory_usage() -> tuple[int, int]:
-    """Two cheap signs of growth, in bytes: the peak, and all pages that were ever touched, which misses huge pages."""
-    usage = resource.getrusage(resource.RUSAGE_SELF)
-    return usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024), usage.ru_minflt * resource.getpagesize()
+def _resident_bytes() -> int:
+    """The memory of this process; on Linux without mapped files. :raises OSError: no file descriptor is left"""
+    if sys.platform == "linux":
+        resident, shared = Path("/proc/self/statm").read_bytes().split()[1:3]
+        return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
+    import psutil  # imported here, because it would slow down the start of every node
+
+    return psutil.Process().memory_info().rss
 
 
 def _received_bytes(connection: _Connection, socket_id: SocketId) -> int:

@@ -77,9 +77,12 @@ class _Call:
         self._connection: GrpcConnection
 
     async def serve(self, _: object, context: Context) -> Any:
-        method, calls = self._method, self._memory.calls
         connection = self._connection = self._memory.of(context.peer())
-        connection.explained_bytes += _CALL_OVERHEAD_BYTES
+        return await (connection.run_timed(self._serve, context) if self._method.is_limited else self._serve(context))
+
+    async def _serve(self, context: Context) -> Any:
+        method, calls, connection = self._method, self._memory.calls, self._connection
+        connection.overhead_bytes += _CALL_OVERHEAD_BYTES
         if not method.is_limited:
             calls.add(connection, connection.user, 1)
         elif connection.is_expelled or not calls.take(connection, connection.user, 1):
@@ -88,6 +91,8 @@ class _Call:
         # gRPC holds a call until its client has taken the response. The stubs require a class, but any function works.
         context.add_done_callback(self._end)  # type: ignore[arg-type]
         try:
+            if method.is_limited:
+                await connection.wait_for_turn()
             request = self._requests(context) if method.handler.request_streaming else await read_single(context)
             if not method.is_generator:
                 return await method.behaviour(request, context)
@@ -102,11 +107,14 @@ class _Call:
             del request  # an idle stream must not keep its last one
             if self._request_bytes and not self._method.keeps_requests:
                 self._release_request()
+            if self._method.is_limited:
+                await self._connection.wait_for_turn()
 
     def decode(self, data: bytes) -> Any:
         """:raises ThrottlingQuotaExceededError: the request does not fit into the share of its user"""
         size, connection = len(data), self._connection
-        connection.explained_bytes += size + size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
+        connection.message_bytes += size
+        connection.overhead_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
         if size > SMALL_BYTES_MAX and size > self._request_bytes and self._method.is_limited and not self._has_ended:
             if not self._memory.requests.take(connection, connection.user, size - self._request_bytes):
                 del data  # the traceback would keep it
@@ -121,7 +129,7 @@ class _Call:
         handler = self._method.handler
         data: bytes = response if handler.response_serializer is None else handler.response_serializer(response)
         size = len(data)
-        self._connection.explained_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
+        self._connection.overhead_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
         if (size > SMALL_BYTES_MAX or self._response_bytes) and self._method.is_limited and not self._has_ended:
             counted = min(size, USUAL_BATCH_BYTES_MAX) * (1 if handler.response_streaming else COPIES - 1)
             self._connection.count_unsent(counted - self._response_bytes)

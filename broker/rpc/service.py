@@ -197,6 +197,7 @@ class BrokerService(
         client = self._parts.seen_by(context)
         if self._parts.logins is not None and self._parts.logins.asks:
             await context.send_initial_metadata(((STREAM_ACCEPTED, "yes"),))
+        connection = self.memory.of(context.peer())
         stream = ProduceStream(
             check=self._validate_request,
             admit=partial(self._admit, client, context),
@@ -204,10 +205,10 @@ class BrokerService(
             start=self._appender_for(client, context),
             response=partial(self._produce_response, client),
             in_flight_max=PRODUCE_REQUESTS_IN_FLIGHT_MAX,
-            count_unsent=self.memory.of(context.peer()).count_unsent,
+            count_unsent=connection.count_unsent,
         )
         self._produce_streams[stream] = None
-        reader = asyncio.create_task(stream.read(requests), name="produce-stream-reader")
+        reader = asyncio.create_task(connection.run_timed(stream.read, requests), name="produce-stream-reader")
 
         def close(_: object = None) -> None:
             self._produce_streams.pop(stream, None)

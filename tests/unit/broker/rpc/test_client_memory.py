@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
@@ -16,8 +17,9 @@ from harness.kafka_listener import soon
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.listeners import GrpcLimits
 from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
+from klamm.broker.rpc import client_memory, connection_watch
 from klamm.broker.rpc.client_memory import UNREAD_BYTES_MAX, GrpcMemory
-from klamm.broker.rpc.connection_watch import ConnectionWatch, local_addresses
+from klamm.broker.rpc.connection_watch import UNEXPLAINED_BYTES_MAX, ConnectionWatch, local_addresses
 from klamm.broker.rpc.memory_guard import MemoryGuard
 from klamm.broker.rpc.produce_stream import ProduceStream
 from klamm.proto.broker_pb2 import ProduceRequest, ProduceResponse
@@ -48,8 +50,8 @@ class Served:
         connection = http2_connection(f"127.0.0.1:{self.port}", window_bytes=0, source=OTHER)
         return await self.exits.enter_async_context(connection)
 
-    async def look(self) -> None:
-        await self.watch.look(await local_addresses("127.0.0.1", self.port), 0.0)
+    async def look(self, resident_bytes: int = 0) -> None:
+        await self.watch.look(await local_addresses("127.0.0.1", self.port), 0.0, resident_bytes)
 
 
 def run(test: Callable[[Served], Awaitable[None]]) -> None:
@@ -104,6 +106,66 @@ def test_the_connection_with_the_most_unfinished_requests_is_closed(path: str) -
         assert served.watch.arriving.held_by(OTHER) < 16_000 and not served.watch.arriving.held_by("127.0.0.1")
         await served.look()
         assert len(served.memory.connections) == 2
+
+    run(test)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_counters", [True, False])
+def test_bytes_that_the_estimate_misses_count_once_the_process_has_grown(
+    has_counters: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not has_counters:
+        monkeypatch.setattr(connection_watch, "_received_bytes", lambda *_: 0)
+
+    async def test(served: Served) -> None:
+        served.watch.arriving.limit = 60_000 if has_counters else 100_000_000
+        idle, hiding = (await served.channel()).stream_stream(STREAM)(), await served.by_hand()
+        for _ in range(3):
+            hiding.begin(ECHO, (), 1_000_000, bytes(16_000))
+        for _ in range(60):  # each has far less overhead than it is allowed
+            await hiding.call("/klamm.v1.Broker/Echo", ())
+        await soon(lambda: served.memory.calls.held_by("127.0.0.1") == 1)
+        await served.look()
+        await served.look(UNEXPLAINED_BYTES_MAX)
+        assert not served.watch.arriving.actions
+        await served.look(2 * UNEXPLAINED_BYTES_MAX)
+        await soon(lambda: served.memory.calls.total == 1)
+        await idle.write(b"")
+        assert await idle.read() == b""
+
+    run(test)
+
+
+def test_the_broker_s_own_growth_does_not_withdraw_the_allowance_for_good() -> None:
+    async def test(served: Served) -> None:
+        served.watch.arriving.limit = 60_000
+        await served.look()
+        await served.look(2 * UNEXPLAINED_BYTES_MAX)
+        busy = await served.by_hand()
+        await busy.call(STREAM, ())
+        for _ in range(100):
+            await busy.call(ECHO, [(name, "x" * 200) for name in "abc"])
+        await served.look(2 * UNEXPLAINED_BYTES_MAX)
+        assert not served.watch.arriving.actions
+
+    run(test)
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_after_a_long_request_the_next_of_its_user_waits_if_others_are_there(
+    is_alone: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(served: Served) -> None:
+        echo, other = (await served.channel()).unary_unary(ECHO), await served.by_hand()
+        if not is_alone:
+            await other.call(ECHO, ())
+        with monkeypatch.context() as patched:
+            patched.setattr(client_memory, "monotonic", itertools.count(step=0.015).__next__)
+            await echo(b"")
+        until = served.memory.long_requests.paused_until.get("127.0.0.1", 0.0)
+        await echo(b"")
+        assert bool(until) != is_alone and asyncio.get_running_loop().time() >= until - 0.001
 
     run(test)
 
