@@ -235,6 +235,8 @@ class BadRecords:
         """The bad records that will be written when their topic is next seeded."""
         self.seeded: dict[str, None] = {}
         """The topics that were seeded, in that order."""
+        self.await_results: Callable[[], None] | None = None
+        """Waits until the program is idle. The explorer sets it while it tries a bad record."""
 
     def ahead_of(self, topic: str, first: Seed) -> list[Seed]:
         """Returns the records to write in one batch with `first`, and ahead of it."""

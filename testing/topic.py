@@ -145,7 +145,11 @@ class Topic:
             return NotYet("; ".join((seen, *reader.remarks(), *([f"the last: {last}"] if last else []))))
 
         what = f"{count} {'' if where is None else 'matching '}record{'' if count == 1 else 's'}"
-        return self._client.waits.wait_for(look, f"{what} in topic {self.name!r}", timeout_s)
+        wait = partial(self._client.waits.wait_for, look, f"{what} in topic {self.name!r}", timeout_s)
+        if await_results := self._client.bad_records.await_results:
+            wait()  # one of these records may come from the bad record, and the last good one may still be missing
+            await_results()
+        return wait()
 
     def leader(self, partition: int = 0, *, timeout_s: float = WAIT_SECONDS_MAX) -> int:
         """Returns the broker that leads the partition. If that one is down, it waits for the next."""

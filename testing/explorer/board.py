@@ -25,6 +25,8 @@ class Work:
     norm: Norm | None = None
     """None until the plan is made."""
     waiting: list[Trial] = field(default_factory=list)
+    taken: list[Trial] = field(default_factory=list)
+    """The trials that helpers have begun."""
     done: list[tuple[Trial, Run]] = field(default_factory=list)
     """The runs of helpers that the owner has not yet seen."""
 

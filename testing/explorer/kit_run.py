@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 import threading
+from functools import partial
 from typing import Final, Literal
 
 from ...deploy.control.fault import Fault
@@ -46,7 +47,8 @@ class KitRun:
         kit._client.waits.timeout_s_max = self._patience_s or math.inf
         kit._client.waits.checks.append(self._check_threads)
         kit._faults.are_all_optional = bool(self._trial)
-        kit._on_surplus = self._note_surplus if self._has("bad_record") else None
+        if self._has("bad_record"):
+            kit._on_surplus, kit._client.bad_records.await_results = self._note_surplus, partial(_await_results, kit)
         for cause in self._trial:
             if isinstance(cause, BadRecord):
                 kit.bad_record(cause.topic, cause.kind)
@@ -65,7 +67,7 @@ class KitRun:
             threading.excepthook = self._excepthook
         kit._client.waits.timeout_s_max = math.inf
         kit._client.waits.checks.remove(self._check_threads)
-        kit._on_surplus = None
+        kit._on_surplus = kit._client.bad_records.await_results = None
         for fault in self._faults.values():
             fault.remove()
         bad_records = kit._client.bad_records
@@ -96,9 +98,7 @@ class KitRun:
 
     def _requests(self, kit: Kit, has_failed: bool) -> tuple[SeenRequest, ...]:
         if has_failed and self._has("bad_record"):
-            # A test that counts results stops waiting too early if one of them comes from the bad record.
-            with contextlib.suppress(DeployError):
-                await_idle(kit._client, monotonic() + _IDLE_SECONDS_MAX)
+            _await_results(kit)
         return tuple(kit._client.requests())
 
     def _note_surplus(self, error: DeliveryError) -> None:
@@ -116,6 +116,12 @@ class KitRun:
         )
         if self._thread_errors and monotonic() - self._thread_errors[0][0] >= grace_s:
             raise ProgramError(f"a thread has ended with {self._thread_errors[0][1]}")
+
+
+def _await_results(kit: Kit) -> None:
+    """A test that counts results stops waiting too early if one of them comes from the bad record."""
+    with contextlib.suppress(DeployError):
+        await_idle(kit._client, monotonic() + _IDLE_SECONDS_MAX)
 
 
 def _state_of_programs(kit: Kit) -> Literal["none", "finished", "running"]:

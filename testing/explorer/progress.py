@@ -38,17 +38,20 @@ class Progress:
     def order(self, plan: Sequence[Trial]) -> tuple[list[Trial], list[Trial]]:
         """Returns the trials that run whatever the clock says, and the others.
 
-        The former are those that failed last time, a new one of each kind, and the best few of the other new ones.
-        Those that have passed come last.
+        The former are those that failed last time, the best of each kind, and the best few others. They run even if
+        they have passed before, because the program may have changed. A resumed search also gets a few new ones, so
+        that it always advances. In both lists, those that have passed come last.
         """
         passed = self.passed_of(plan)
-        first = [trial for trial in plan if _name(trial) in self.failed]
-        kinds = {MIXED, *map(kind_of, first)}
+        best: dict[str, Trial] = {}
         for trial in plan:
-            if trial not in passed and kind_of(trial) not in kinds:
-                kinds.add(kind_of(trial))
-                first.append(trial)
-        first += [trial for trial in plan if trial not in passed and trial not in first][:_BEST_COUNT]
+            best.setdefault(kind_of(trial), trial)
+        first = [trial for kind, trial in best.items() if kind != MIXED]
+        first += [trial for trial in plan if trial not in first][:_BEST_COUNT]
+        if passed:
+            first += [trial for trial in plan if trial not in first and trial not in passed][:_BEST_COUNT]
+        failed = [trial for trial in plan if _name(trial) in self.failed]
+        first = list(dict.fromkeys([*failed, *sorted(first, key=passed.__contains__)]))
         return first, sorted((trial for trial in plan if trial not in first), key=passed.__contains__)
 
     def after(self, plan: Sequence[Trial], tried: Mapping[Trial, bool]) -> Progress:

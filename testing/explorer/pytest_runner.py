@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import re
 import sysconfig
 import traceback
 from collections.abc import Generator
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
+from types import FrameType
 from typing import Any, Final, Self
 
 import pytest
@@ -28,11 +28,21 @@ from .progress import Progress
 from .report import findings_lines, headline, run_line, summary_lines
 from .search import Exploration, explore, help_explore
 from .trial import Failure, FailureKind, Run, Trial
-from .verdict import compare
+from .verdict import failed_comparison
 
 _KIT_FOLDER: Final = str(Path(__file__).parents[1])
 _LIBRARY_FOLDERS: Final = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 _READING_ERRORS: Final = (LookupError, ValueError, TypeError, AttributeError, ArithmeticError, StopIteration)
+
+
+@dataclass(frozen=True, slots=True)
+class _Comparison:
+    """An `==` that has failed in a plain assertion."""
+
+    left: object
+    right: object
+    stack: list[tuple[FrameType, int]]
+    """The frames and their lines. The test may catch this error, and then fail elsewhere."""
 
 
 def explore_item(
@@ -76,7 +86,7 @@ class _ItemRunner:
         self._item, self._timeout = item, timeout
         self._kit_run = KitRun((), None)
         self._failures: list[Failure] = []
-        self._operands: tuple[object, object] | None = None
+        self._comparison: _Comparison | None = None
 
     def __enter__(self) -> Self:
         self._item.config.pluginmanager.register(self)
@@ -87,7 +97,7 @@ class _ItemRunner:
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
         item: Any = self._item
-        self._kit_run, self._failures, self._operands = KitRun(trial, patience_s), [], None
+        self._kit_run, self._failures, self._comparison = KitRun(trial, patience_s), [], None
         if is_timed := self._timeout is not None and not self._timeout.func_only:
             item.ihook.pytest_timeout_cancel_timer(item=item)
             item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
@@ -108,7 +118,7 @@ class _ItemRunner:
 
     def pytest_assertrepr_compare(self, op: str, left: object, right: object) -> None:
         """Notes the two sides of a plain assertion that fails."""
-        self._operands = (left, right) if op == "==" else None
+        self._comparison = _Comparison(left, right, list(traceback.walk_stack(None))) if op == "==" else None
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, None]:
@@ -125,37 +135,37 @@ class _ItemRunner:
             self._failures.append(Failure("skip", f"skipped: {call.excinfo.value}"))
         elif call.excinfo is not None:
             self._failures.append(
-                _failure_of(call.excinfo.value, getattr(self._item, "originalname", ""), self._operands)
+                _failure_of(call.excinfo.value, getattr(self._item, "originalname", ""), self._comparison)
             )
         elif report.failed and not report.longreprtext.startswith("[XPASS(strict)]"):
             self._failures.append(Failure("unknown", report.longreprtext))
-        self._operands = None
+        self._comparison = None
         if call.when == "call" or call.excinfo is not None:
             self._kit_run.finish(has_failed=bool(self._failures))
 
 
-def _failure_of(error: BaseException, test_name: str, operands: tuple[object, object] | None = None) -> Failure:
-    """`operands` are the sides of the last `==` that has failed."""
+def _failure_of(error: BaseException, test_name: str, comparison: _Comparison | None = None) -> Failure:
+    """`comparison` is the last one that has failed."""
     if isinstance(error, TimeoutError) and isinstance(error.__cause__, AssertionError):
         # The assertion that `eventually` waited for says more than the timeout.
-        failure = _failure_of(error.__cause__, test_name, operands)
-        return failure if failure.kind == "surplus" else replace(failure, kind="timeout")
+        failure = _failure_of(error.__cause__, test_name, comparison)
+        return failure if failure.kind == "surplus" else Failure("timeout", failure.message)
+    if comparison and isinstance(error, AssertionError):
+        *_, place = traceback.walk_tb(error.__traceback__)
+        if place in comparison.stack:
+            with contextlib.suppress(ValueError, TypeError):  # arrays, for example, refuse to be compared
+                return failed_comparison(comparison.left, comparison.right, str(error))
     is_plain = isinstance(error, AssertionError | ProgramError | TimeoutError | pytest.fail.Exception) and str(error)
-    return Failure(_kind_of(error, test_name, operands), str(error) if is_plain else f"{type(error).__name__}: {error}")
+    return Failure(_kind_of(error, test_name), str(error) if is_plain else f"{type(error).__name__}: {error}")
 
 
-def _kind_of(error: BaseException, test_name: str, operands: tuple[object, object] | None) -> FailureKind:
+def _kind_of(error: BaseException, test_name: str) -> FailureKind:
     if isinstance(error, DeliveryError):
-        if "lost" in error.kinds and "unexpected" not in error.kinds:
+        if "lost" in error.kinds:
             return "lost"
         if error.kinds & {"doubled", "unordered"}:
             return "doubled"
         return "surplus" if error.kinds == {"unexpected"} else "assertion"
-    if isinstance(error, AssertionError) and operands is not None:
-        line = traceback.extract_tb(error.__traceback__)[-1].line or ""
-        is_swapped = re.match(r"""assert ([\[({]*[\d"']|expect|want|(len\()?[A-Z_]+\b)""", line)
-        with contextlib.suppress(ValueError, TypeError):  # arrays, for example, refuse to be compared
-            return compare(*(reversed(operands) if is_swapped else operands))
     if isinstance(error, AssertionError | pytest.fail.Exception):
         return "assertion"
     if isinstance(error, TimeoutError):

@@ -37,15 +37,24 @@ def finding_lines(finding: Finding, spell: Spelling = as_code) -> list[str]:
         ]
     lines += ["Smallest cause:", *(f"    {spell(cause)}" for cause in finding.cause)]
     timing = "" if finding.failures == finding.attempts else " Timing plays a part, too."
+    families = set(map(family_of, finding.cause))
     lines.append(f"With it, {finding.failures} of {count_of(finding.attempts, 'run')} failed.{timing}")
-    return [*lines, *(hint for family, hint in _HINTS.items() if family in map(family_of, finding.cause))]
+    if finding.run.failure.kind == "assertion" and families & {"bad_record", "refusal"}:
+        lines.append(
+            "If this assertion fails only because of an extra result, state what you expect with "
+            "klamm.assert_exactly_once or klamm.assert_at_least_once. They can tell that from a loss."
+        )
+    return [*lines, *(hint for family, hint in _HINTS.items() if family in families)]
 
 
 def findings_lines(exploration: Exploration, spell: Spelling = as_code) -> list[str]:
     """Lists all findings."""
     lines = [line for finding in exploration.findings for line in finding_lines(finding, spell)]
     if exploration.was_shared and any(not each.cause or each.failures < each.attempts for each in exploration.findings):
-        lines.append("Several workers ran the test at once, which fails if it uses a fixed file or port.")
+        lines.append(
+            "Several workers ran the test at once. If it uses a fixed file or port, give its mark share=False, "
+            "or use one worker."
+        )
     return lines
 
 

@@ -98,6 +98,7 @@ def help_explore(runner: Runner, options: Options, board: Board, name: str) -> N
                 if not options.keep_going and any(run.has_failed for _, run in results):
                     work.waiting.clear()
                 trial = work.waiting.pop(0) if work.waiting else ()
+                work.taken += [trial] if trial else []
             results = []
             if work.norm is None:
                 pause(0.05)
@@ -147,6 +148,10 @@ class _Search:
             self._note(trial, run)
         self._end_helpers()
         self._collect()
+        with self._edit() as work:
+            abandoned = [trial for trial in work.taken if trial not in result.tried]
+        for trial in abandoned:  # its helper has died, perhaps because the trial made the test hang
+            self._note(trial, self._run(trial))
         result.progress = progress.after(plan.trials, result.tried)
 
     def _take(self, only: list[Trial] | None) -> Trial:

@@ -20,8 +20,8 @@ MIXED: Final = "mixed"
 FailureKind = Literal[
     "assertion", "lost", "doubled", "surplus", "timeout", "crash", "client_error", "test_error", "skip", "unknown"
 ]
-"""`lost`: results are missing, and none is unexpected. `doubled`: results are repeated or out of order. `surplus`: all
-results are there, and others too. `assertion`: any other failed check. `crash`: the program ended or raised an error.
+"""`lost`: a check of the kit misses results. `doubled`: results are repeated or out of order. `surplus`: all results
+are there, and others too. `assertion`: any other failed check. `crash`: the program ended or raised an error.
 `client_error`: a client raised one in the test's own code. `test_error`: the test could not read a result.
 `unknown`: only an exit code or a text is known."""
 
@@ -32,6 +32,9 @@ class Failure:
 
     kind: FailureKind
     message: str
+    sizes: tuple[int, int] | None = None
+    """The two sides of a failed `==`, if they are counts. For collections, their lengths, if the left one has all the
+    items of the right one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

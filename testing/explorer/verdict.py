@@ -14,7 +14,7 @@ from typing import Final
 
 from ...client.operations.wording import count_of
 from ...faults.seen_request import SeenRequest
-from .trial import Failure, FailureKind, Run, family_of
+from .trial import Failure, Run, family_of
 
 _STOPPED: Final = "the program stopped at the refused write, and had not committed past it"
 _BEGAN_AGAIN: Final = "the program began again after the refused write, and has no offsets to resume from"
@@ -52,7 +52,7 @@ def judged(run: Run, norm: Norm) -> Run:
     if run.failure is None:
         return run
     failures = (run.failure, *run.later_failures)
-    excuses = [_excuse(failure.kind, run, norm) for failure in failures]
+    excuses = [_excuse(failure, run, norm) for failure in failures]
     if None in excuses:
         return replace(run, failure=failures[excuses.index(None)])
     if loss := _loss(run, norm):
@@ -60,35 +60,40 @@ def judged(run: Run, norm: Norm) -> Run:
     return replace(run, excuse=excuses[0])
 
 
-def compare(actual: object, expected: object) -> FailureKind:
-    """Says what the two sides of a failed `==` show, as the kit's own checks do."""
-    if type(actual) is int and type(expected) is int:
-        return "surplus" if actual == expected + 1 else "assertion"
-    left, right = _items(actual), _items(expected)
-    if left is None or right is None:
-        return "assertion"
-    if any(_is_bad(item) and left[:index] + left[index + 1 :] == right for index, item in enumerate(left)):
-        return "surplus"
-    if any(item not in right for item in left):
-        return "assertion"
-    return "lost" if len(left) < len(right) or any(item not in left for item in right) else "doubled"
+def failed_comparison(left: object, right: object, message: str) -> Failure:
+    """Describes a failed `==`. Either side may be the expected one, so what looks like a surplus may be a loss."""
+    if type(left) is int and type(right) is int:
+        return Failure("assertion", message, (left, right))
+    extra, others = _items(left), _items(right)
+    if extra is None or others is None:
+        return Failure("assertion", message)
+    sizes = len(extra), len(others)
+    if any(_is_bad(item) and extra[:index] + extra[index + 1 :] == others for index, item in enumerate(extra)):
+        return Failure("surplus", message, sizes)
+    if any(item not in extra for item in others):
+        return Failure("assertion", message)
+    return Failure("doubled" if all(item in others for item in extra) else "assertion", message, sizes)
 
 
-def _excuse(kind: FailureKind, run: Run, norm: Norm) -> str | None:
-    families = {family_of(cause) for cause in run.fired}
+def _excuse(failure: Failure, run: Run, norm: Norm) -> str | None:
+    kind, families = failure.kind, {family_of(cause) for cause in run.fired}
     written = _written(run.requests, norm.topics)
-    changes = [written[topic] - count for topic, count in norm.written.items()]
+    counts = [(written[topic], normal) for topic, normal in norm.written.items()]
+    is_complete = all(count >= normal for count, normal in counts)
+    grown = [(count, normal) for count, normal in counts if count > normal and is_complete]
+    # The requests tell which side of a comparison is the expected one: it is the size of a topic without faults.
+    counts_a_grown_topic = failure.sizes in grown
     if kind == "skip":
         return _SKIPPED
     if "bad_record" in families and run.crash is None:
-        is_passed_on = kind in ("assertion", "test_error", "client_error") and max(changes, default=0) > 0
-        return _KEPT if kind == "surplus" or (is_passed_on and min(changes) >= 0) else None
+        is_unreadable = kind in ("test_error", "client_error") and bool(grown)
+        return _KEPT if kind == "surplus" or is_unreadable or (kind == "assertion" and counts_a_grown_topic) else None
     if "refusal" not in families:
         return None
     if run.crash == "restarted":
         # The refusal was for one write only, so the program had its chance to finish the work.
-        is_complete = kind not in ("lost", "timeout") and min(changes, default=0) >= 0
-        return _BEGAN_AGAIN if not norm.reads and (is_complete or kind in ("crash", "client_error")) else None
+        has_repeated = counts_a_grown_topic or (kind in ("doubled", "unknown") and is_complete)
+        return _BEGAN_AGAIN if not norm.reads and (has_repeated or kind in ("crash", "client_error")) else None
     has_stopped = run.crash == "down" or run.failure is None or run.failure.kind in ("crash", "client_error")
     return _STOPPED if has_stopped and kind != "doubled" else None
 
@@ -114,7 +119,13 @@ def _is_read(request: SeenRequest, run: Run) -> bool:
 
 def _inputs(requests: Sequence[SeenRequest]) -> int:
     offsets = _committed(requests)
-    readers = {(group, topic) for group, topic, _ in offsets}
+    # A quick test ends before the first automatic commit, but a program that stops commits when it closes its client.
+    readers = {(group, topic) for group, topic, _ in offsets} or {
+        (request.group, each.topic)
+        for request in requests
+        if request.api == "OffsetFetch"
+        for each in request.partitions
+    }
     for each in (each for request in requests if request.api == "Fetch" for each in request.partitions):
         end = (each.offset or 0) + each.records - each.ends_with_marker
         for key in ((*reader, each.partition) for reader in readers if each.records and reader[1] == each.topic):
@@ -162,7 +173,9 @@ def _items(value: object) -> list[object] | None:
 
 
 def _is_bad(value: object) -> bool:
-    """True if a value is one of `bad_record.VALUES`, or has one in it."""
-    if parts := _items(value):
-        return any(map(_is_bad, parts))
-    return value in (None, "", b"", {}, "{}", b"{}") or "malformed" in repr(value).lower()
+    """True if a value quotes the malformed record, or has no data at all. A good record may have some empty fields."""
+    if "{malformed" in repr(value).lower():
+        return True
+    if isinstance(value, Mapping | list | tuple):
+        return all(map(_is_bad, value.values() if isinstance(value, Mapping) else value))
+    return value in (None, "", b"", "{}", b"{}")

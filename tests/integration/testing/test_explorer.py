@@ -46,8 +46,8 @@ def test_crash_loop(klamm):
     klamm.run(["sh", "-c", "echo no such host | tr a-z A-Z; exit 1"]).wait()
 """
 LOSSES = """
-import pytest
-from klamm.client import Consumer
+import threading, pytest
+from klamm.client import Consumer, Producer
 
 def stored(klamm, keep):
     klamm.topic("orders").seed([1, 2, 3])
@@ -80,6 +80,22 @@ def test_loses_what_a_fixture_checks(klamm, mails):
     rows = stored(klamm, list)
     mails += [] if None in rows else rows
     assert rows == [1, 2, 3]
+
+def test_counts_on_the_right(klamm):
+    wanted, rows = 3, stored(klamm, lambda rows: rows[2:] if None in rows else rows)
+    assert wanted == len(rows)
+
+def test_passes_the_bad_record_on(klamm):
+    klamm.topic("copies", partitions=1)
+    values = [b"%d" % each if each else b"" for each in stored(klamm, list)]
+    with Producer(bootstrap_servers=klamm.grpc_bootstrap_servers) as producer:
+        for value in values[:3]:
+            producer.send("copies", value).get()
+        late = threading.Timer(0.2, lambda: [producer.send("copies", value).get() for value in values[3:]])
+        late.start()
+        copies = klamm.topic("copies").wait_for(count=3)
+        late.join()
+    assert [each.value for each in copies] == [b"1", b"2", b"3"]
 """
 SHARED = """
 import os, pathlib, pytest
@@ -166,7 +182,8 @@ def test_a_bad_record_excuses_a_surplus_but_no_loss(tmp_path: Path) -> None:
     (tmp_path / "test_losses.py").write_text(LOSSES)
     output = run_pytest("-rN", cwd=tmp_path)
     assert re.search(r"keeps_the_bad_record: nothing found .* 1 excused", output), output
-    assert output.count(": found a failure") == 3 and "order 3 has no mail" in output, output
+    assert re.search(r"passes_the_bad_record_on: nothing found .* 1 excused", output), output
+    assert output.count(": found a failure") == 4 and "order 3 has no mail" in output, output
 
 
 @pytest.mark.full

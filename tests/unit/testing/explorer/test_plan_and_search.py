@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -222,6 +223,18 @@ def test_searches_resume_until_the_plan_is_covered_and_then_begin_again() -> Non
     assert tried == [3, 1, 5, 3]
 
 
+@pytest.mark.parametrize("family", ["kill", "late"])
+def test_a_resumed_search_finds_a_new_bug_that_a_first_search_would_find(family: str) -> None:
+    options, progress, covered = read_options(seconds=0.1), Progress(), 0
+    for _ in range(3):
+        exploration = explore(failing(lambda trial: False), options, progress=progress)
+        progress = exploration.progress
+        assert len(progress.passed) > covered
+        covered = len(progress.passed)
+    best = next(trial for trial in exploration.plan if kind_of(trial) == family)
+    assert explore(failing(lambda trial: trial == best), options, progress=progress).findings
+
+
 def test_a_fault_that_has_failed_is_tried_first_and_other_programs_start_over() -> None:
     test = failing(has("late"))
     first = explore(test, read_options())
@@ -260,6 +273,26 @@ def test_workers_share_a_plan_and_a_failure_that_only_a_helper_sees_counts(
     helper.join()
     assert bool(exploration.findings) == fails_at_helper
     assert fails_at_helper or sorted(rule.selector.nth for trial, _ in exploration.runs for rule in trial) == [1, 3, 5]
+
+
+@pytest.mark.slow
+def test_the_owner_runs_the_trial_of_a_helper_that_has_died(tmp_path: Path) -> None:
+    board, options, has_died, taken = Board(tmp_path), read_options(only="late", seeds=0), threading.Event(), []
+
+    def as_helper(trial: Trial, patience_s: float | None) -> Run:
+        if not trial:
+            return SHOP
+        taken.append(trial)
+        has_died.set()
+        raise SystemExit
+
+    def as_owner(trial: Trial, patience_s: float | None) -> Run:
+        assert not trial or has_died.wait(30)
+        return failing(taken.__contains__)(trial, None)
+
+    with ThreadPoolExecutor() as threads, board.own():
+        threads.submit(help_explore, as_helper, options, board, "one")
+        assert explore(as_owner, options, board=board).findings
 
 
 def test_a_refusal_is_followed_by_a_kill_at_the_next_write_unless_either_is_skipped() -> None:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 import pytest
 from klamm.faults.fault_rule import Action, FaultRule, Selector
 from klamm.faults.seen_request import SeenPartition, SeenRequest
+from klamm.testing import DeliveryError
 from klamm.testing.bad_record import BadRecord
-from klamm.testing.explorer.pytest_runner import _failure_of
+from klamm.testing.explorer.pytest_runner import _failure_of, _ItemRunner
 from klamm.testing.explorer.trial import REFUSAL, Failure, FailureKind, Run
-from klamm.testing.explorer.verdict import Norm, compare, judged
+from klamm.testing.explorer.verdict import Norm, judged
 
 REFUSED = FaultRule(Selector(api="Produce"), Action(kind="error", error=REFUSAL))
 BAD = BadRecord("orders")
@@ -79,13 +81,13 @@ def test_a_loss_shows_in_a_topic_with_a_random_name() -> None:
     assert judged(run, Norm.of([Run(requests=work(3, 3, name)) for name in "ab"])).has_failed
 
 
-@pytest.mark.parametrize("kind", ["assertion", "test_error", "client_error"])
+@pytest.mark.parametrize("kind", ["test_error", "client_error"])
 def test_a_bad_record_excuses_a_failure_only_if_it_was_passed_on(kind: FailureKind) -> None:
     assert not counts(BAD, kind, work(4, 4))
     assert counts(BAD, kind, work(4, 3))
 
 
-@pytest.mark.parametrize("kind", ["lost", "doubled", "timeout", "crash"])
+@pytest.mark.parametrize("kind", ["assertion", "lost", "doubled", "timeout", "crash"])
 def test_a_bad_record_that_was_passed_on_does_not_excuse_everything(kind: FailureKind) -> None:
     assert counts(BAD, kind, work(4, 4))
 
@@ -97,26 +99,81 @@ def test_a_surplus_hides_neither_a_loss_in_a_topic_nor_a_later_failure() -> None
     assert judged(run, Norm.of([Run()])).failure == Failure("lost", "a mail")
 
 
+def test_a_commit_past_a_refusal_counts_even_if_runs_without_faults_end_before_their_first_commit() -> None:
+    orders = SeenPartition(topic="orders", offset=0, records=3)
+    normal = (request("OffsetFetch", orders), request("Fetch", orders), *work(None, 3))
+    assert not counts(REFUSED, "crash", work(1, 1), "down", normal=normal)
+    assert counts(REFUSED, "crash", work(2, 1), "down", normal=normal)
+
+
+@pytest.fixture
+def failure_of(request: pytest.FixtureRequest) -> Callable[[Callable[[], None]], Failure]:
+    def call(check: Callable[[], None]) -> Failure:
+        with _ItemRunner(request.node, None) as runner, pytest.raises(AssertionError) as raised:
+            check()
+        return _failure_of(raised.value, "test", runner._comparison)
+
+    return call
+
+
+def equal(left: object, right: object) -> None:
+    assert left == right
+
+
 @pytest.mark.parametrize(
-    ("actual", "expected", "kind"),
+    ("actual", "expected"),
     [
-        ([], [1, 2, 3], "lost"),
-        ([1, 1, 3], [1, 2, 3], "lost"),
-        ([1, 1, 2], [1, 2], "doubled"),
-        ([None, 1, 2], [1, 2], "surplus"),
-        ([(1, None)], [(1, None), (2, None)], "lost"),
-        ({"a": 1, "MALFORMED": 1}, {"a": 1}, "surplus"),
-        ([None, 2], [1, 2], "assertion"),
-        ([0, 1, 2], [1, 2], "assertion"),
-        (4, 3, "surplus"),
-        (2, 3, "assertion"),
+        ([], [1, 2, 3]),
+        ([1, 1, 3], [1, 2, 3]),
+        ([None, 2], [1, 2]),
+        (2, 3),
+        (1, 0),  # the number of missing results
+        ([(1, None)], [(1, None), (2, None)]),
+        ([{"id": 2, "coupon": ""}], []),  # the missing results
+        ({"ada": 1}, {"ada": 1, "bob": None}),
+        (["ok"], ["ok", "malformed address"]),
     ],
 )
-def test_the_sides_of_a_plain_assertion_show_what_is_wrong(actual: object, expected: object, kind: str) -> None:
-    assert compare(actual, expected) == kind
+@pytest.mark.parametrize("is_swapped", [False, True])
+@pytest.mark.parametrize(
+    ("cause", "written", "crash"), [(BAD, 3, None), (BAD, 4, None), (REFUSED, 4, "restarted")], ids=str
+)
+def test_a_plain_assertion_that_shows_a_loss_counts_in_either_order(
+    failure_of: Any, actual: object, expected: object, is_swapped: bool, cause: Any, written: int, crash: Any
+) -> None:
+    failure = failure_of(lambda: equal(expected, actual) if is_swapped else equal(actual, expected))
+    run = Run(failure=failure, fired=(cause,), requests=work(None, written), crash=crash)
+    assert judged(run, Norm.of([Run(requests=work(None, 3))])).has_failed
 
 
-def test_a_count_on_the_right_that_is_one_short_is_no_surplus() -> None:
-    with pytest.raises(AssertionError) as raised:
-        assert 3 == len([1, 2])  # noqa: SIM300
-    assert _failure_of(raised.value, "test", (3, 2)).kind == "assertion"
+@pytest.mark.parametrize(
+    ("actual", "expected", "cause", "written"),
+    [
+        ([None, 1, 2], [1, 2], BAD, 3),
+        ([{"id": None}, {"id": 1}], [{"id": 1}], BAD, 3),
+        ({"a": 1, "?{MALFORMED": 1}, {"a": 1}, BAD, 3),
+        ([0, 1, 2, 3], [1, 2, 3], BAD, 4),
+        (4, 3, BAD, 4),
+        (5, 3, REFUSED, 5),
+        ([1, 1, 2, 3], [1, 2, 3], REFUSED, 4),
+    ],
+)
+def test_a_plain_assertion_is_excused_if_it_shows_only_what_the_fault_has_added(
+    failure_of: Any, actual: object, expected: object, cause: Any, written: int
+) -> None:
+    failure, crash = failure_of(lambda: equal(actual, expected)), None if cause is BAD else "restarted"
+    run = Run(failure=failure, fired=(cause,), requests=work(None, written), crash=crash)
+    assert judged(run, Norm.of([Run(requests=work(None, 3))])).excuse
+
+
+def test_an_earlier_comparison_does_not_excuse_another_assertion(failure_of: Any) -> None:
+    def check(mails: tuple[int, ...] = ()) -> None:
+        with pytest.raises(AssertionError):
+            equal([None, 1], [1])
+        assert mails
+
+    assert failure_of(check).kind == "assertion"
+
+
+def test_a_check_that_misses_a_result_shows_a_loss_whatever_else_it_finds() -> None:
+    assert _failure_of(DeliveryError("", "lost", "doubled", "unexpected"), "test").kind == "lost"
