@@ -2,25 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
-import json
 import sys
-import tempfile
-from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, replace
-from pathlib import Path
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from ..deploy.control.rule_check import check_broker, check_rule
 from ..faults.fault_rule import FaultRule
-from ..testing.explorer.board import Board
 from ..testing.explorer.options import SEEDS_DEFAULT, Options, read_options
-from ..testing.explorer.progress import Progress
 from ..testing.explorer.report import findings_lines, headline, run_line, summary_lines
-from ..testing.explorer.search import Exploration, Runner, explore, help_explore
+from ..testing.explorer.search import Exploration, Runner, explore
 from ..testing.explorer.trial import Cause, Run, Trial
 from ..testing.fault_command import as_command
 from ..testing.options import TopicOptions, parse_settings, parse_topics, parse_variables
@@ -64,10 +56,6 @@ def check(
     keep_going: Annotated[
         bool, typer.Option("--keep-going", help="Continue after a failure, and list each cause.")
     ] = False,
-    resume: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Continue the last search with this file, which is created.")
-    ] = None,
-    workers: Annotated[int, typer.Option(min=1, max=64, help="Run this many tests at once, each with a cluster.")] = 1,
     faults: Annotated[
         Texts, _each("--fault", "TEXT", "Do not search: run once with this fault, written as for `klamm fault add`.")
     ] = None,
@@ -92,37 +80,18 @@ def check(
         for rule in trial:
             check_rule(rule)
         pairs = parse_each(parse_settings, settings, "--setting", "num.partitions=3").items()
-        chosen, progress = plain_settings(pairs, "--setting"), _read_progress(resume)
-        kits = [Kit(brokers=brokers, settings=chosen, spare=False) for _ in range(1 if trial else workers)]
+        kit = Kit(brokers=brokers, settings=plain_settings(pairs, "--setting"), spare=False)
         for rule in trial:
-            check_broker(rule.selector.broker, kits[0].cluster.layout)
+            check_broker(rule.selector.broker, kit.cluster.layout)
     except ValueError as error:
         fail(str(error), code=2)
     if any(rule.action.needs_program for rule in trial) and not programs:
         fail("this fault needs a program; name it with --run", code=2)
-    with client_errors(), contextlib.ExitStack() as stack:
-        for kit in kits:
-            _prepare(stack.enter_context(kit), wanted, templates)
-        runners = [CommandRunner(kit, command, programs or (), timeout) for kit in kits]
-        if trial:
-            has_failed = _replay(runners[0], trial)
-        else:
-            exploration = _explore(runners, options, bool(programs), progress)
-            has_failed = _print_results(exploration)
-            if resume is not None and exploration.progress is not None:
-                resume.write_text(json.dumps(asdict(exploration.progress), indent=1))
+    with client_errors(), kit:
+        _prepare(kit, wanted, templates)
+        runner = CommandRunner(kit, command, programs or (), timeout)
+        has_failed = _replay(runner, trial) if trial else _print_results(_explore(runner, options, bool(programs)))
     raise typer.Exit(CHECK_FAILED if has_failed else 0)
-
-
-def _read_progress(path: Path | None) -> Progress:
-    if path is None or (path.parent.is_dir() and not path.exists()):
-        return Progress()
-    try:
-        return Progress.read(json.loads(path.read_bytes()))
-    except (OSError, ValueError, TypeError):
-        raise ValueError(
-            f"--resume needs the file of an earlier search, or a new file in a folder that exists: {path}"
-        ) from None
 
 
 def _prepare(kit: Kit, topics: list[TopicOptions], variables: dict[str, str]) -> None:
@@ -136,19 +105,13 @@ def _print_run(trial: Trial, run: Run) -> None:
     print(run_line(trial, run, _spell), file=sys.stderr, flush=True)
 
 
-def _explore(runners: Sequence[Runner], options: Options, has_programs: bool, progress: Progress) -> Exploration:
+def _explore(runner: Runner, options: Options, has_programs: bool) -> Exploration:
     # These two kinds of faults may fail a correct test, and an exit code cannot tell that from a bug.
     unclear = {} if options.inputs else {"bad_record": "No bad record was tried: name the input with --input."}
     unclear |= {} if has_programs else {"refusal": "No write was refused: name the program with --run."}
     unclear = {family: note for family, note in unclear.items() if family in options.families - options.named}
     options = replace(options, families=options.families.difference(unclear))
-    with tempfile.TemporaryDirectory(prefix="klamm-explorer-") as folder, ThreadPoolExecutor(len(runners)) as threads:
-        board = Board(Path(folder))
-        with board.own():
-            helpers = [threads.submit(help_explore, each, options, board, str(n)) for n, each in enumerate(runners[1:])]
-            exploration = explore(runners[0], options, progress=progress, board=board, on_run=_print_run)
-    for helper in helpers:
-        helper.result()
+    exploration = explore(runner, options, on_run=_print_run)
     exploration.notes += tuple(unclear.values())
     return exploration
 

@@ -51,10 +51,7 @@ def findings_lines(exploration: Exploration, spell: Spelling = as_code) -> list[
     """Lists all findings."""
     lines = [line for finding in exploration.findings for line in finding_lines(finding, spell)]
     if exploration.was_shared and any(not each.cause or each.failures < each.attempts for each in exploration.findings):
-        lines.append(
-            "Several workers ran the test at once. If it uses a fixed file or port, give its mark share=False, "
-            "or use one worker."
-        )
+        lines.append("Several workers ran the test at once. If it uses a fixed file or port, mark it with share=False.")
     return lines
 
 

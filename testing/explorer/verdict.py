@@ -94,7 +94,9 @@ def _excuse(failure: Failure, run: Run, norm: Norm) -> str | None:
         # The refusal was for one write only, so the program had its chance to finish the work.
         has_repeated = counts_a_grown_topic or (kind in ("doubled", "unknown") and is_complete)
         return _BEGAN_AGAIN if not norm.reads and (has_repeated or kind in ("crash", "client_error")) else None
-    has_stopped = run.crash == "down" or run.failure is None or run.failure.kind in ("crash", "client_error")
+    # A service that runs in the test's own thread stops by raising an error. The kit sees its own programs stop.
+    errors = ("client_error",) if run.program_names else ("client_error", "crash")
+    has_stopped = run.crash == "down" or run.failure is None or run.failure.kind in errors
     return _STOPPED if has_stopped and kind != "doubled" else None
 
 

@@ -157,13 +157,12 @@ def test_workers_share_a_plan_and_the_next_search_resumes(tmp_path: Path) -> Non
 
 
 @pytest.mark.full
-def test_check_shares_its_plan_lists_each_cause_and_resumes(tmp_path: Path) -> None:
+def test_check_lists_each_cause(tmp_path: Path) -> None:
     (tmp_path / "producer.py").write_text(PRODUCER)
-    options = "--brokers 1 --env BROKERS --topic invoices --seeds 0 --only lose_response --only error --resume progress"
+    options = "--brokers 1 --env BROKERS --topic invoices --seeds 0 --only lose_response --only error"
     klamm, test = Path(sys.executable).with_name("klamm"), ("--", sys.executable, "producer.py")
-    first = run(klamm, "check", *options.split(), "--keep-going", "--workers", "2", *test, cwd=tmp_path)
+    first = run(klamm, "check", *options.split(), "--keep-going", *test, cwd=tmp_path)
     assert first.returncode == 3 and first.stdout.count("Smallest cause:") == 2, first
-    assert "with earlier searches" in run(klamm, "check", *options.split(), *test, cwd=tmp_path).stdout
 
 
 @pytest.mark.full

@@ -58,6 +58,11 @@ def test_a_test_may_get_the_refusal_itself_but_not_miss_a_result() -> None:
     assert counts(REFUSED, "test_error", work(None, 2), normal=work(None, 3))
 
 
+def test_an_error_in_a_helper_of_the_test_is_no_sign_that_a_running_program_has_stopped() -> None:
+    run = Run(failure=Failure("crash", "KeyError: 2"), fired=(REFUSED,), requests=work(None, 2), program_names=("a",))
+    assert judged(run, Norm.of([Run(requests=work(None, 3))])).has_failed
+
+
 def test_records_with_several_results_show_a_loss_only_when_all_are_committed() -> None:
     assert not counts(REFUSED, "crash", work(2, 2), "down", normal=work(3, 6))
     assert counts(REFUSED, "crash", work(3, 5), "down", normal=work(3, 6))
