@@ -8,8 +8,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-REGISTRY_ID: Final = 0
-"""Every instance of the registry uses this in place of a broker id."""
+REGISTRY_ID: Final = -1
+"""Every instance of the registry uses this in place of a broker id. No broker can have it."""
 
 _SUBJECT: Final = "(?P<subject>[^/]+)"
 _VERSIONS: Final = f"/subjects/{_SUBJECT}/versions"

@@ -61,7 +61,7 @@ class SeenRequest:
     answered: float | None
     """When the response was sent, on the same clock. None if there was none."""
     broker: int
-    """0 for the schema registry."""
+    """-1 for the schema registry."""
     connection: int
     """Identifies the connection among those to the same broker."""
     api: str

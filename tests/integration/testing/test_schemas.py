@@ -91,7 +91,7 @@ def test_the_first_connection_of_a_program_starts_the_registry() -> None:
         assert klamm.environment()["SCHEMA_REGISTRY_URL"] and not klamm.cluster.registry_urls
         ran = klamm.run([sys.executable, "-c", program], restart=False)
         assert ran.wait() == 0 and "b'[]'" in ran.last_output()
-        assert [(each.api, each.broker) for each in klamm.requests()] == [("ListSubjects", 0)]
+        assert [(each.api, each.broker) for each in klamm.requests()] == [("ListSubjects", -1)]
 
 
 @pytest.mark.full
