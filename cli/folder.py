@@ -15,7 +15,7 @@ from ..deploy.machine.client_settings import settings_path
 from ..deploy.machine.errors import ClusterStateError
 from ..deploy.machine.node_process import ProcessState
 from ..deploy.machine.security_files import ADMIN
-from ..deploy.machine.standing_cluster import StandingCluster, exists
+from ..deploy.machine.standing_cluster import FOLDER_VARIABLE, StandingCluster, default_folder, exists
 
 
 def _no_file(folder: Path) -> Path:
@@ -25,8 +25,8 @@ def _no_file(folder: Path) -> Path:
     return folder
 
 
-FOLDER: Final = Path(".klamm")
-FOLDER_VARIABLE: Final = "KLAMM_FOLDER"
+FOLDER: Final = default_folder()
+"""Commands without the option --folder use it too, so that all commands mean the same cluster."""
 Folder = Annotated[
     Path,
     typer.Option(

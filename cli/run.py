@@ -22,13 +22,13 @@ from ..deploy.machine.errors import check_operating_system
 from ..deploy.machine.node_process import dismiss_reaper, start_reaper
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.registry_extra import check_registry_extra
-from ..deploy.machine.standing_cluster import ClusterPlan, StandingCluster, exists
+from ..deploy.machine.standing_cluster import FOLDER_VARIABLE, ClusterPlan, StandingCluster, exists
 from ..testing.environment import Addresses, login_variables, variables_for
 from ..testing.options import parse_variables
 from ..testing.relay import Relay
 from .arguments import parse_each
 from .control import control_of, kit_of
-from .folder import FOLDER, FOLDER_VARIABLE, Folder
+from .folder import FOLDER, Folder
 from .terminal.output import client_errors, fail, say
 from .up import FirstBrokerId, Settings, read_settings
 

@@ -100,17 +100,19 @@ class Kit(Assertions):
         self._variables: Mapping[str, str] = {}  # of `klamm_env`, as templates
 
     @classmethod
-    def attach(cls, folder: str | Path = ".klamm") -> Self:
-        """Returns a kit for the cluster that `klamm up --testing` has started in this folder.
+    def attach(cls, folder: str | Path | None = None) -> Self:
+        """Returns a kit for the cluster that `klamm up --testing` has started in this folder. The default is
+        $KLAMM_FOLDER, which `klamm run` sets, or else .klamm.
 
         `close`, or the end of a `with` block, removes the faults of this kit. The cluster goes on, with its records.
 
         :raises ClusterStateError: the folder has no test cluster, or it is not running
         """
         __tracebackhide__ = True
+        from ..deploy.machine.standing_cluster import default_folder
         from .attached_cluster import AttachedCluster
 
-        kit = cls(AttachedCluster(folder))
+        kit = cls(AttachedCluster(folder or default_folder()))
         kit._is_attached = True
         kit._watch.start()
         return kit

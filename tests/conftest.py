@@ -50,6 +50,7 @@ os.environ.setdefault("KLAMM_SPARE_CLUSTER", "0")
 
 # The profiles of whoever runs the tests name other clusters.
 os.environ["KLAMM_PROFILE_FOLDER"] = str(TESTS / "no-profiles")
+os.environ.pop("KLAMM_FOLDER", None)
 os.environ.pop("KLAMM_PROFILE", None)
 os.environ.pop("KLAMM_REGISTRY_URL", None)
 

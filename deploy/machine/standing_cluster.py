@@ -52,6 +52,7 @@ from .security_files import ADMIN
 from .settings import SortedSettings
 
 STATE_VERSION: Final = 2
+FOLDER_VARIABLE: Final = "KLAMM_FOLDER"
 LOCK_FILE: Final = "lock"
 _OWN_NAMES: Final = (
     *("cluster.json*", control_process.LOG_FILE, "quorum-*", "security", "sockets", ".gitignore"),
@@ -351,7 +352,8 @@ def _check_origin(folder: Path, state: Any) -> None:
     """Refuses a cluster that was made elsewhere, such as one that came with a project, unless it is an ordinary one."""
     if state.get("folder_id") == folder_id(folder):
         return
-    found = [f"{name}={value}" for key in ("broker_config", "controller_config") for name, value in state[key].items()]
+    keys = ("broker_config", "controller_config", "cluster_config")
+    found = [f"{name}={value}" for key in keys for name, value in state[key].items()]
     found += [] if state["host"] == ClusterPlan().host else [f"host={state['host']}"]
     if found := found + links_out_of(folder, _OWN_NAMES):
         shown = "".join(f"\n  {line!r}" for line in found)
@@ -360,6 +362,11 @@ def _check_origin(folder: Path, state: Any) -> None:
             f'\nIf you trust them, set "folder_id": "{folder_id(folder)}" in {state_path(folder)}. Otherwise delete '
             "the cluster with `klamm clean`"
         )
+
+
+def default_folder() -> Path:
+    """Returns the folder of the cluster that is meant if no folder is named."""
+    return Path(os.environ.get(FOLDER_VARIABLE) or ".klamm")
 
 
 def state_path(folder: Path) -> Path:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import os
 import stat
+import subprocess
 from pathlib import Path
 from unittest.mock import MagicMock
 
 import pytest
 import typer
-from harness.klamm_command import run_klamm
+from harness.klamm_command import KLAMM, run_klamm
 from harness.samples import sample
 from klamm.cli.terminal import output
 from klamm.client.security import FILE_VARIABLE, settings_in_file
@@ -18,6 +19,7 @@ from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.node_process import ProcessState
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 from klamm.proto.errors import KafkaError
+from klamm.testing import Kit
 
 HERE = "127.0.0.1:19192"
 PRODUCTION = "10.0.0.1:9192,10.0.0.2:9192"
@@ -209,3 +211,15 @@ def test_a_mistake_is_explained_and_changes_nothing(command: str, message: str, 
 def test_a_password_that_would_cross_the_network_unencrypted_gets_a_warning(options: str, warns: bool) -> None:
     code, said = klamm(f"profile create other --user ann --bootstrap-servers {options}", "secret\n")
     assert (code, "can read your password" in said) == (0, warns)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("local")
+def test_the_folder_variable_hides_the_usual_folder_from_all_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a suite under `klamm run` would delete the topics of the project's own cluster."""
+    monkeypatch.setenv("KLAMM_FOLDER", "elsewhere")
+    monkeypatch.setenv("KLAMM_PROFILE", "local")
+    done = subprocess.run([KLAMM, "topics", "delete", "orders", "--yes"], capture_output=True, text=True, check=False)
+    assert "no cluster in elsewhere" in done.stderr
+    with pytest.raises(DeployError, match="no cluster in elsewhere"):
+        Kit.attach()

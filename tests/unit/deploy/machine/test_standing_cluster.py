@@ -312,6 +312,14 @@ def test_settings_that_came_with_a_project_are_shown_and_not_used(clusters: Clus
     assert StandingCluster.load(clone).layout.broker_config
 
 
+def test_defaults_for_all_brokers_that_came_with_a_project_are_not_used(clusters: Clusters, tmp_path: Path) -> None:
+    clusters.create()
+    state = json.loads(state_path(clusters.folder).read_text()) | {"cluster_config": {"min.insync.replicas": "1"}}
+    state_path(clusters.folder).write_text(json.dumps(state))
+    with pytest.raises(ClusterStateError, match=r"min\.insync\.replicas=1"):
+        StandingCluster.load(Path(shutil.copytree(clusters.folder, tmp_path / "clone")))
+
+
 @pytest.mark.parametrize("name", ["control.log", "cluster.json.new", "broker-1", "broker-1/log.txt"])
 def test_links_that_came_with_a_project_are_not_followed(clusters: Clusters, tmp_path: Path, name: str) -> None:
     clusters.create()
