@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import struct
 from typing import Any, Final, Protocol, cast
 
 from .schema import Difference, Direction, Forms, Schema, SchemaType
@@ -51,3 +52,12 @@ class Format(Protocol):
 def format_of(schema_type: SchemaType) -> Format:
     """Imports a format, with its libraries, when it is first needed."""
     return cast(Format, importlib.import_module(f"{__package__}.{_PACKAGES[schema_type]}"))
+
+
+def is_exact_float(number: int, kind: str) -> bool:
+    """True if a "float" or a "double" holds this integer without rounding it."""
+    code = f"<{kind[0]}"
+    try:
+        return bool(struct.unpack(code, struct.pack(code, float(number)))[0] == number)
+    except OverflowError:
+        return False

@@ -152,7 +152,7 @@ def _encoded(value: Any, schema: Type, path: str, *, form: _Form = "json") -> by
 
 def _encoded_fields(value: dict[str, Any], record: Type, path: str, form: _Form) -> Iterator[bytes]:
     if form != "default" and (unknown := value.keys() - record.fields.keys()):
-        raise InvalidRecordError(f"{path} has no field {min(unknown)[:100]!r}")
+        raise InvalidRecordError(f"{path} has no field {min(map(str, unknown))[:100]!r}")
     for name, field in record.fields.items():
         if name in value:
             yield _encoded(value[name], field.type, f"{path}.{name}", form=form)
@@ -201,8 +201,8 @@ def _readings(value: Any, union: Type, form: _Form = "json") -> list[tuple[Type,
     plain = [(each, value) for each in sorted(alike, key=_rank) if (each.kind == "null") == (value is None)]
     if form != "python":
         return named + plain
-    # A dict or a text is what it seems to be, if any branch takes it that way.
-    return sorted(plain, key=lambda each: isinstance(value, str) and bool(notation(each[0]))) + named
+    # A dict, a text or a number is what it seems to be, if any branch takes it that way.
+    return sorted(plain, key=lambda each: isinstance(value, str | int) and bool(notation(each[0]))) + named
 
 
 def _shape(value: Any) -> type | None:

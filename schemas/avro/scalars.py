@@ -17,6 +17,7 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
+from ..formats import is_exact_float
 from .model import INTEGERS, Type
 
 _EPOCH: Final = datetime(1970, 1, 1)
@@ -126,10 +127,8 @@ def json_of(value: Any, schema: Type) -> Any:
             return str(UUID(bytes=bytes(value))) if name else base64.b64encode(value).decode()
         case str() if (is_binary and not name) or schema.kind in ("float", "double"):
             raise ValueError
-        case int() if schema.kind in ("float", "double"):
-            code = schema.kind[0]
-            if struct.unpack(f"<{code}", struct.pack(f"<{code}", float(value)))[0] != value:
-                raise ValueError
+        case int() if schema.kind in ("float", "double") and not is_exact_float(value, schema.kind):
+            raise ValueError
     return value
 
 

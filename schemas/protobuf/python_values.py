@@ -10,11 +10,18 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
+from ..formats import is_exact_float
 from ..schema import InvalidRecordError
 from .descriptors import is_map, is_repeated, type_name
 
 _TIMESTAMP: Final = "google.protobuf.Timestamp"
 _BYTES: Final = ("bytes", "google.protobuf.BytesValue")
+_FLOATS: Final = {
+    "float": "float",
+    "double": "double",
+    "google.protobuf.FloatValue": "float",
+    "google.protobuf.DoubleValue": "double",
+}
 _LONG: Final = re.compile(r"[a-z]+64|google\.protobuf\.U?Int64Value")
 _NANOSECONDS: Final = re.compile(r"\.\d{9}")
 
@@ -29,7 +36,7 @@ def to_python(value: Any, kind: str, path: str) -> Any:
         return value == "true"
     if _LONG.fullmatch(kind) or kind.endswith(("int32", "fixed32")):
         return int(value)
-    return float(value) if kind in ("float", "double") else value
+    return float(value) if kind in _FLOATS else value
 
 
 def from_python(value: Any, kind: str, path: str) -> Any:
@@ -40,6 +47,8 @@ def from_python(value: Any, kind: str, path: str) -> Any:
         if value.utcoffset() is None:
             raise InvalidRecordError(f"{path} must be a datetime with a time zone")
         return value.isoformat()
+    if isinstance(value, int) and kind in _FLOATS and not is_exact_float(value, _FLOATS[kind]):
+        raise InvalidRecordError(f"{path} must be a {_FLOATS[kind]}, which would round this integer")
     if isinstance(value, Decimal | UUID):
         if kind != "string":
             raise InvalidRecordError(f"{path} must be a {kind}, not a {type(value).__name__}")

@@ -70,6 +70,7 @@ def test_avro_is_written_and_read_as_by_fastavro(kind: Any, value: Any) -> None:
     [
         ([DAY, MILLIS], AT, AT),
         (["double", PRICE], Decimal("0.10"), Decimal("0.10")),
+        ([DAY, "long"], 5, 5),
         (["int", "float"], ("float", 1), 1.0),
     ],
 )
@@ -90,6 +91,7 @@ def test_a_union_takes_the_branch_that_keeps_the_value(union: Any, value: Any, e
         ("double", 2**53 + 1, "a double"),
         ("bytes", "abcd", "must be bytes$"),
         ("string", b"abcd", "a string"),
+        ({"type": "record", "name": "Line", "fields": []}, {1: 1}, "no field"),
     ],
 )
 def test_avro_refuses_a_value_that_would_change(kind: Any, value: Any, message: str) -> None:
@@ -102,11 +104,12 @@ def test_protobuf_has_bytes_integers_and_datetimes() -> None:
     codec = codec_of(
         'syntax = "proto3"; import "google/protobuf/timestamp.proto"; message Order { int64 id = 1; bytes raw = 2;'
         "repeated google.protobuf.Timestamp at = 3; map<int32, Order> parts = 4; string note = 5;"
-        "map<bool, bool> flags = 6; }"
+        "map<bool, bool> flags = 6; double weight = 7; float share = 8; }"
     )
     order = {"id": 2**60 + 1, "at": [AT], "parts": {3: {"raw": b"\xff"}}, "flags": {False: True}}
     assert codec.decode_python(codec.encode_python(order)) == order
-    for wrong in ({"raw": "abcd"}, {"note": b"abcd"}, {"at": [AT.replace(tzinfo=None)]}, {"id": Decimal(1)}):
+    of_other_types = {"raw": "abcd"}, {"note": b"abcd"}, {"at": [AT.replace(tzinfo=None)]}, {"id": Decimal(1)}
+    for wrong in (*of_other_types, {"weight": 2**53 + 1}, {"share": 2**24 + 1}):
         with pytest.raises(InvalidRecordError, match=r"Order\.\w+ must be"):
             codec.encode_python(wrong)
 
