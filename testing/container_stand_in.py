@@ -125,7 +125,7 @@ class _StandIn:
             is_registry = self._is_registry or port in _REDPANDA_REGISTRY_PORTS
             ports = self._registry.ports if is_registry else lambda: [self._broker.kafka_port or 0]
             self._relays[port] = self._stack.enter_context(contextlib.closing(Relay(ports, _number(outside or 0))))
-        self.status = "running"
+        self.start()  # an earlier container may have left the registry stopped
 
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(f"Klamm stands in for this container, and has no {name!r}; run this test with Docker")

@@ -115,10 +115,7 @@ class KitPool:
         self._is_dirty = True
 
     def adopt_topics(self) -> None:
-        """Makes the topics that a program has created at import exist, empty, in every test. Its schemas are kept, too.
-
-        So are its schemas.
-        """
+        """Makes the topics that a program has created at import exist, empty, in every test. Keeps its schemas too."""
         if (kit := self._running(self.options)) is not None:
             kit._declare_topics()
             kit._schemas().keep()

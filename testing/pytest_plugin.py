@@ -29,6 +29,7 @@ from . import short_traceback, warning_report
 from .environment import LOGIN_VARIABLE
 from .kit_pool import KitPool
 from .options import ClusterOptions, parse_settings, parse_topics, parse_variables
+from .unnoticed import Watch
 
 if TYPE_CHECKING:
     from ..deploy.local import LocalCluster
@@ -40,12 +41,6 @@ KIT = pytest.StashKey["Kit"]()
 """The key of the kit in the stash of a test that uses `klamm`."""
 _POOL = pytest.StashKey[KitPool]()
 _LOG_SIZES = pytest.StashKey[dict[Path, int]]()
-_REMOVED_FIXTURES = {
-    "klamm_isolated": "the fixture klamm with @pytest.mark.klamm(isolated=True)",
-    "klamm_secure_cluster": "the fixture klamm with @pytest.mark.klamm(secure=True)",
-    "klamm_clean_cluster": "the fixture klamm_cluster, which is cleaned after each test",
-    "klamm_topic": 'klamm.topic("orders") of the fixture klamm; each test has an empty cluster',
-}
 _PORTS_VARIABLE = "KLAMM_FIXED_PORTS"  # tells the workers of xdist that their parent serves these ports
 _NO_REQUESTS = (
     "None: no program has reached the cluster. Its address is in KAFKA_BOOTSTRAP_SERVERS.\n"
@@ -114,10 +109,12 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_sessionstart(session: pytest.Session) -> None:
     """Starts the cluster behind a fixed port now, because an existing suite expects a broker that responds at once."""
     pool, option = _pool(session.config), session.config.option
-    if option.klamm_port and not option.collectonly and not pool.is_elsewhere:
+    if (option.klamm_port or option.klamm_registry_port) and not option.collectonly and not pool.is_elsewhere:
         try:
             with _clear_errors():
-                pool.default()
+                kit = pool.default()
+                if option.klamm_registry_port:
+                    kit._client.registry.start()
         except pytest.fail.Exception as error:
             raise pytest.UsageError(error.msg) from None
 
@@ -219,12 +216,21 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
             message = "the mark klamm gives this test another cluster than the one that its fixtures get from"
             request.node.warn(pytest.PytestWarning(f"{message} klamm_session"))
         stack.enter_context(_environment(kit.environment()))
-        kit._watch.start()
-        stack.callback(kit._watch.stop)
-        yield kit
+        with _watching(kit._watch):
+            yield kit
+
+
+@contextlib.contextmanager
+def _watching(watch: Watch) -> Iterator[None]:
+    """Fails at the end of the block if a check never ran, or has failed out of the test's sight."""
+    watch.start()
+    try:
+        yield
         # Fixtures may check something when they end. A thread may also crash then, because its client is closed.
-        if problems := kit._watch.take_problems(with_crashes=False):
+        if problems := watch.take_problems(with_crashes=False):
             raise pytest.fail.Exception("\n".join(problems), pytrace=False)
+    finally:
+        watch.stop()
 
 
 @contextlib.contextmanager
@@ -258,9 +264,12 @@ def _klamm_test(request: pytest.FixtureRequest) -> Iterator[None]:
     """Points the environment at the test's cluster before the test's other fixtures run."""
     if "_klamm_kit" in request.fixturenames:
         request.getfixturevalue("_klamm_kit")
-    yield
-    if KIT not in request.node.stash:
-        _pool(request.config).note_other_use()
+    with contextlib.ExitStack() as stack:
+        if KIT not in request.node.stash and "klamm_session" in request.fixturenames:
+            stack.enter_context(_watching(Watch()))
+        yield
+        if KIT not in request.node.stash:
+            _pool(request.config).note_other_use()
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -282,9 +291,6 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         short_traceback.shorten(call.excinfo)
     outcome = yield
     report: pytest.TestReport = outcome.get_result()
-    error = call.excinfo.value if call.excinfo else None
-    if isinstance(error, pytest.FixtureLookupError) and error.argname in _REMOVED_FIXTURES:
-        report.longrepr = f"There is no fixture {error.argname}. Use {_REMOVED_FIXTURES[error.argname]}."
     if (kit := item.stash.get(KIT, None)) is None:
         return
     if report.when == "call":

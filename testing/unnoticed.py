@@ -61,15 +61,16 @@ class Watch:
         error = event.exc_value
         if _ACTIVE[-1:] == [self] and event.thread not in self._older_threads and not isinstance(error, SystemExit):
             text = f"A thread has ended with an error:\n{''.join(traceback.format_exception(error))}"
-            self._errors.append((text, isinstance(error, AssertionError)))
+            hint = "" if _is_check(error) else "If that is intended, catch the error in the thread."
+            self._errors.append((text + hint, _is_check(error)))
         previous(event)
 
     def _note_task(self, record: logging.LogRecord) -> bool:
         # Client libraries leave errors in tasks of their own, so only those of checks and of the kit count.
         error = record.exc_info[1] if record.exc_info else None
-        if _ACTIVE[-1:] == [self] and isinstance(error, AssertionError | DeployError):
+        if _ACTIVE[-1:] == [self] and (_is_check(error) or isinstance(error, DeployError)):
             text = f"A task has failed, and the test did not await it:\n{''.join(traceback.format_exception(error))}"
-            self._errors.append((text, isinstance(error, AssertionError)))
+            self._errors.append((text, _is_check(error)))
         return True
 
 
@@ -116,6 +117,12 @@ def must_await(
     if sys.version_info >= (3, 12):
         inspect.markcoroutinefunction(call)
     return call
+
+
+def _is_check(error: BaseException | None) -> bool:
+    """`pytest.fail` and `pytest.raises` do not raise an AssertionError."""
+    pytest = sys.modules.get("pytest")
+    return isinstance(error, AssertionError) or (pytest is not None and isinstance(error, pytest.fail.Exception))
 
 
 def _never_awaited(name: str, place: str) -> str:

@@ -38,8 +38,8 @@ def test_nothing_is_left(klamm_cluster, klamm):
         assert admin.list_consumer_groups() == []
 
 
-def test_a_removed_fixture(klamm_isolated):
-    pass
+def test_a_forgotten_await_with_only_the_kit_of_the_session(klamm_session):
+    klamm_session.aio.assert_in_order([2, 1])
 
 
 def test_a_forgotten_await(klamm):
@@ -74,9 +74,8 @@ def test_each_test_finds_a_clean_cluster_and_a_failed_one_shows_the_nodes_warnin
     result = pytester.runpytest_subprocess(
         "--klamm-brokers=1", "--klamm-controllers=1", "-p", "no:randomly", "--tb=short"
     )
-    result.assert_outcomes(passed=4, failed=3, errors=2)
-    result.stdout.fnmatch_lines([f"*never awaited*{name}() at *test_each*" for name in ("least_once", "once", "topic")])
-    result.stdout.fnmatch_lines(
-        ["*Use the fixture klamm with*isolated=True*", "*Warnings of Klamm's nodes*", "*disk_is_slow*"]
-    )
+    result.assert_outcomes(passed=5, failed=3, errors=2)
+    forgotten = ("in_order", "least_once", "once", "topic")
+    result.stdout.fnmatch_lines([f"*never awaited*{name}() at *test_each*" for name in forgotten])
+    result.stdout.fnmatch_lines(["*Warnings of Klamm's nodes*", "*disk_is_slow*"])
     result.stdout.no_fnmatch_line("*all_is_well*")

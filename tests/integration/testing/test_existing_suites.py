@@ -22,6 +22,14 @@ WITH_FIXTURE = """# test_fixture.py
 def test_with_the_fixture(klamm):
     assert klamm.bootstrap_servers == "127.0.0.1:PORT"
 """
+WITH_REGISTRY = """# test_registry.py
+from urllib.request import urlopen
+
+
+def test_the_registry(klamm):
+    assert klamm.cluster.registry_urls
+    assert urlopen("http://localhost:PORT/subjects").read() == b"[]"
+"""
 OTHER_CONTAINERS = """# test_others.py
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -33,8 +41,8 @@ from testcontainers.core.network import Network
 
 def test_a_kafka_container_takes_settings_and_can_be_restarted():
     with KafkaContainer().with_kraft().with_env("KAFKA_NUM_PARTITIONS", "4").with_env("KAFKA_OF_NOBODY", "1") as kafka:
-        kafka.get_wrapped_container().kill()
-        kafka.get_wrapped_container().start()
+        for action in ("kill", "start", "stop", "restart"):
+            getattr(kafka.get_wrapped_container(), action)()
         admin = AdminClient({"bootstrap.servers": kafka.get_bootstrap_server()})
         admin.create_topics([NewTopic("orders")])["orders"].result(30)
         assert len(admin.list_topics(timeout=30).topics["orders"].partitions) == 4
@@ -46,6 +54,9 @@ def test_plain_containers_in_a_network():
     kafka = DockerContainer("apache/kafka:4.0.0", hostname="one").with_env("KAFKA_NODE_ID", "0")
     registry = DockerContainer("confluentinc/cp-schema-registry").with_exposed_ports(8085)
     with Network() as network, kafka.with_bind_ports(9092, PORT).with_network(network), registry:
+        registry.get_wrapped_container().kill()
+        registry.stop()
+        registry.start()
         assert list(AdminClient({"bootstrap.servers": "localhost:PORT"}).list_topics(timeout=30).brokers) == [0]
         assert SchemaRegistryClient({"url": f"http://localhost:{registry.get_exposed_port(8085)}"}).get_subjects() == []
 
@@ -91,6 +102,12 @@ def port(tmp_path: Path) -> int:
 def test_a_suite_and_the_fixture_share_the_cluster_at_a_fixed_port(tmp_path: Path, port: int) -> None:
     write_files(tmp_path, WITH_FIXTURE.replace("PORT", str(port)))
     run_pytest(tmp_path, "2 passed", "-Wignore", *options_of(sample("suite-fixed-command", {"9092": port})))
+
+
+@pytest.mark.full
+def test_the_registry_at_a_fixed_port_runs_before_the_first_test(tmp_path: Path, port: int) -> None:
+    write_files(tmp_path, WITH_REGISTRY.replace("PORT", str(port)))
+    run_pytest(tmp_path, "1 passed", "test_registry.py", f"--klamm-registry-port={port}", "--klamm-brokers=1")
 
 
 @pytest.mark.full

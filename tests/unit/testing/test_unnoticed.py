@@ -73,10 +73,30 @@ def test_awaited_checks_and_cancelled_waits_are_no_problem(watch: Watch) -> None
 
 @pytest.mark.parametrize(
     ("error", "with_crashes", "count"),
-    [(AssertionError, False, 1), (KeyError, True, 1), (KeyError, False, 0), (SystemExit, True, 0)],
+    [
+        (AssertionError, False, 1),
+        (pytest.fail.Exception, False, 1),
+        (KeyError, True, 1),
+        (KeyError, False, 0),
+        (SystemExit, True, 0),
+    ],
 )
 def test_an_error_in_a_thread(watch: Watch, error: Callable[[], BaseException], with_crashes: bool, count: int) -> None:
     thread = threading.Thread(target=Mock(side_effect=error))
     thread.start()
     thread.join()
     assert len(watch.take_problems(with_crashes=with_crashes)) == count
+
+
+@pytest.mark.slow
+def test_pytests_own_checks_count_in_a_task(watch: Watch) -> None:
+    async def check() -> None:
+        pytest.fail("order 2 is lost")
+
+    async def main() -> None:
+        asyncio.create_task(check())  # noqa: RUF006
+        await asyncio.sleep(0)
+
+    asyncio.run(main())
+    [problem] = watch.take_problems(with_crashes=False)
+    assert "order 2 is lost" in problem
