@@ -149,7 +149,8 @@ class ConnectionWatch:
         for descriptor in await asyncio.to_thread(open_descriptors):
             with suppress(OSError):  # it has been closed since
                 socket_id = _socket_id(descriptor)
-                if socket_id is not None and (peer := _peer_at(descriptor, socket_id, listener)) is not None:
+                peer = None if socket_id is None else _peer_at(descriptor, socket_id, listener)
+                if socket_id is not None and peer is not None and not _has_hung_up(descriptor, socket_id):
                     peers.add(peer)
             await time_slice.pause()
         return peers
@@ -349,6 +350,13 @@ def _peer_at(descriptor: int, socket_id: SocketId, listener: frozenset[Address])
             if error.errno != errno.ENOTCONN:
                 raise
             return None  # it is the listener itself
+
+
+def _has_hung_up(descriptor: int, socket_id: SocketId) -> bool:
+    """True if the client has closed its end. A busy gRPC closes ours only later. :raises OSError: it is gone."""
+    with suppress(BlockingIOError), _copy(descriptor, socket_id) as each:
+        return not each.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    return False
 
 
 def _shut_down(descriptor: int, socket_id: SocketId) -> None:

@@ -161,3 +161,29 @@ def test_one_address_cannot_keep_all_connections() -> None:
         await watched.only_closed([newest], staying)
 
     run(ConnectionWatch(GrpcLimits(), memory(), has_logins=False), test)
+
+
+def test_a_connection_that_has_ended_is_forgotten() -> None:
+    known = memory()
+
+    async def test(watched: Watched) -> None:
+        staying, leaving = await watched.connect(), await watched.connect()
+        peers = [known.of(f"ipv4:127.0.0.1:{each.getsockname()[1]}").peer for each in (staying, leaving)]
+        leaving.close()
+        async with asyncio.timeout(60):
+            while peers[1] in known.connections:
+                await watched.look()
+        assert list(known.connections) == peers[:1]
+
+    run(ConnectionWatch(GrpcLimits(), known, has_logins=False), test)
+
+
+def test_a_client_is_gone_once_it_has_closed_its_end_even_if_the_server_has_not_noticed() -> None:
+    watch = ConnectionWatch(GrpcLimits(), memory(), has_logins=False)
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+        watch._address = server.getsockname()
+        with server.accept()[0] as accepted:
+            assert asyncio.run(watch.open_peers()) == {client.getsockname()}
+            client.close()
+            assert accepted.recv(1) == b""
+            assert asyncio.run(watch.open_peers()) == set()
