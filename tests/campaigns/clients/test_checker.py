@@ -11,12 +11,13 @@ from campaigns.clients.checker import HistoryChecker
 from campaigns.history.by_hand import HandMade, sent
 from campaigns.history.checker import check
 from campaigns.history.history import LogEntry
-from campaigns.soak.campaign import SoakChecker
+from campaigns.soak.checker import NEVER_RESTARTED, SoakChecker
 from campaigns.workload import Report
 
 
 def problems(history: HandMade, checker: type[HistoryChecker] = HistoryChecker) -> list[str]:
-    workload = SimpleNamespace(cluster=None, report=Report(), sampler=SimpleNamespace(watched={}))
+    watched = {name: SimpleNamespace(lives=[], tables={}) for name in NEVER_RESTARTED}
+    workload = SimpleNamespace(cluster=None, report=Report(), sampler=SimpleNamespace(watched=watched))
     checker(cast(Any, workload)).judge(check(history.entries))
     return cast(Report, workload.report).problems
 

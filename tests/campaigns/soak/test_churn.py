@@ -29,6 +29,9 @@ BOUNDED: Final = {
     "MetadataDescriptions._known",
     "OpenTransactions._ended",
     "TransactionGuards._marked",
+    # `ConnectionWatch` removes these. It looks at real sockets, so it does not run in the simulator.
+    "GrpcConnection.address",
+    "GrpcMemory.connections",
     # Those caches hold the images of deleted topics.
     "PartitionImage.evidence",
     "PartitionImage.isr",

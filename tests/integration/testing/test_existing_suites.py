@@ -94,7 +94,7 @@ def options_of(command: str) -> list[str]:
 @pytest.fixture
 def port(tmp_path: Path) -> int:
     """A free port, which the page's test in `tmp_path` has in place of 9092."""
-    port = free_range(4)
+    port = free_range(5)
     write_files(tmp_path, sample("suite-fixed-test", {"9092": port}))
     return port
 
@@ -162,7 +162,7 @@ def assert_gone(folder: Path) -> None:
 
 @pytest.mark.full
 def test_up_takes_settings_and_ids_and_reset_keeps_them(tmp_path: Path, port: int) -> None:
-    ports = [f"--{kind}-port={port + step}" for step, kind in enumerate(("broker", "controller", "kafka"))]
+    ports = [f"--{kind}-port={port + step}" for step, kind in enumerate(("broker", "controller", "kafka", "http"))]
     up = " ".join([sample("suite-up").strip(), "--controllers=1", *ports])
     for wrong in ("num.partitons=3", "min.insync.replicas=many"):
         assert run_klamm(*options_of(up), "--setting", wrong, folder=tmp_path).returncode in (1, 2)

@@ -128,6 +128,12 @@ def only_keeps(change: PartitionChange, target: Any, active: Any) -> int | None:
     return leader if leader in active and leader in target.isr else None
 
 
+def elects_nobody(change: PartitionChange, build: Any = PartitionChange.build) -> Any:
+    """Also ignores comparisons of logs. Each would be committed without a leader, and start the next one at once."""
+    with patch.object(PartitionChange, "_fit_leader", only_keeps):
+        return build(change) if change.comparison is None else None
+
+
 def by_text(*cases: tuple[str, Bug]) -> pytest.MarkDecorator:
     return pytest.mark.parametrize(("text", "bug"), cases, ids=[text for text, _ in cases])
 
@@ -152,7 +158,7 @@ def test_rule_32_controllers_that_stand_still_are_noticed(text: str, bug: Bug) -
 @by_text(
     ("not fenced", Bug(BrokerSessions, "_why_dead", returns(None), ("kill_broker",))),
     ("not active", Bug(sessions, "_caught_up", returns(False), ("kill_broker", "restart"))),
-    ("nobody leads", Bug(PartitionChange, "_fit_leader", only_keeps, ("kill_leader",))),
+    ("nobody leads", Bug(PartitionChange, "build", elects_nobody, ("kill_leader",))),
     ("stays in the ISR", Bug(LeaderState, "_maybe_shrink", returns(()), ("cut_brokers",))),
     ("does not join", Bug(LeaderState, "_may_join", returns(False), ("kill_broker", "restart"))),
     ("high watermark", Bug(LeaderState, "_high_watermark_effects", returns(()))),
