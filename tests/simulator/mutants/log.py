@@ -199,6 +199,7 @@ MUTANTS: Final = (
                 ),
             ),
             rewrite(Partitions, "_remove", ("self._log_dirs.delete(topic_id_partition)", "pass")),
+            rewrite(Partitions, "_is_of_deleted_topic", ("image.was_deleted(key.topic_id)", "False")),
         ),
         prefer=("topics",),
     ),
