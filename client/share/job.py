@@ -18,7 +18,7 @@ from .session import Delivery
 
 logger = logging.getLogger(__name__)
 
-_PAST_TENSE: Final = {pb.ACCEPT: "accepted", pb.RELEASE: "released", pb.REJECT: "rejected"}
+_PAST_TENSE: Final = {pb.ACCEPT: "accepted", pb.RELEASE: "released", pb.REJECT: "rejected", pb.RETURN: "given back"}
 
 _AroundWork = Callable[[ConsumerRecord], AbstractContextManager[object] | None]
 
@@ -82,6 +82,10 @@ class Job:
     def reject(self, reason: str = "") -> Receipt:
         """The job cannot be done. It becomes a dead letter with this reason, if the group has a topic for them."""
         return self._settle(pb.REJECT, str(reason))
+
+    def give_back(self) -> Receipt:
+        """The job was not begun. It can be delivered again at once, and this delivery does not count as an attempt."""
+        return self._settle(pb.RETURN, "")
 
     def __enter__(self) -> Self:
         self._around = self._around_work(self.record)

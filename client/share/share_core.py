@@ -109,7 +109,7 @@ class ShareCore:
             delivery.outcome = outcome
             if now_ms - delivery.begun_ms <= PACE_WINDOW_MS:
                 self._finished_ms.append(now_ms - self._paused_ms)
-            by_ms = now_ms + LINGER_MS if self._ready else now_ms
+            by_ms = now_ms + LINGER_MS if self._ready and outcome != pb.RETURN else now_ms
             delivery.session.acknowledge(delivery, outcome, reason, now_ms, by_ms)
         self._settled_at_ms = now_ms
         self._timed.pop(delivery, None)

@@ -70,6 +70,8 @@ def test_each_way_to_end_a_job(klamm: Kit, caplog: pytest.LogCaptureFixture) -> 
         del job
         wait_for(lambda: "job_without_outcome job=mails-0@1" in caplog.text)
         with next_job(queue) as job:
+            job.give_back().get()
+        with next_job(queue) as job:
             assert (job.value, job.delivery_count) == (b"first", 4)
         with pytest.raises(IllegalStateError, match="was accepted already"):
             job.reject()
