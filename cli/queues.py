@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from ..client.admin.queue_setup import START
 from ..client.operations import offset_reset, queues
 from ..client.operations.queues import attempts_text, backlog_of
 from ..client.operations.units import parse_duration_ms, shown_value
@@ -54,10 +55,7 @@ def list_queues(bootstrap_servers: BootstrapServers = None, as_json: Json = Fals
         print_json([{"group_id": g.group_id, "members": len(g.members), **backlog._asdict()} for g, backlog in found])
         return
     if not found:
-        say(
-            "There are no queues. A queue is created when its first worker joins, or by: klamm queues setup NAME -t "
-            "TOPIC"
-        )
+        say("There are no queues. To create one, run: klamm queues setup NAME")
         return
     print_table(("queue", "members", *_COUNTS), [(g.group_id, len(g.members), *backlog[:5]) for g, backlog in found])
     for group, backlog in found:
@@ -103,6 +101,7 @@ def set_up(
         list[str] | None,
         typer.Option("--topic", "-t", help="A topic with its jobs. Can be repeated.", autocompletion=complete_topic),
     ] = None,
+    partitions: Annotated[int | None, typer.Option("--partitions", help="For topics that are created.")] = None,
     start: Annotated[
         str | None, typer.Option("--start", help="Where to begin in a new topic: earliest or latest.")
     ] = None,
@@ -123,20 +122,23 @@ def set_up(
 ) -> None:
     """Set up a queue, or change its settings.
 
-    A new queue begins at the earliest record, and copies its dead letters to the topic dlq.NAME, which is created.
+    Missing topics are created. By default a new queue reads the topic of its own name from the earliest record, tries
+    each job 20 times, and copies its dead letters to the topic dlq.NAME.
     """
-    given = {
-        queues.START: start,
-        queues.ATTEMPTS: attempts,
-        queues.LOCK: _milliseconds(lock, "--lock"),
-        queues.BACKOFF: _milliseconds(backoff, "--backoff"),
-        queues.BACKOFF_MAX: _milliseconds(max_backoff, "--max-backoff"),
-        queues.DEAD_LETTER_TOPIC: dead_letter_topic,
-    }
-    settings = dict(parse_pairs(config or (), "--config"))
-    settings |= {name: str(value) for name, value in given.items() if value is not None}
-    with connected_admin(bootstrap_servers) as admin, suggesting(topics or (), admin.list_topics):
-        values = queues.set_up_queue(admin, queue, topics or (), settings)
+    settings = dict(parse_pairs(config or (), "--config")) | ({} if start is None else {START: start})
+    with connected_admin(bootstrap_servers) as admin:
+        admin.ensure_queue(
+            queue,
+            topics=topics or (),
+            partitions=partitions,
+            attempts=attempts,
+            backoff_ms=_milliseconds(backoff, "--backoff"),
+            max_backoff_ms=_milliseconds(max_backoff, "--max-backoff"),
+            lock_ms=_milliseconds(lock, "--lock"),
+            dead_letter_topic=dead_letter_topic,
+            settings=settings,
+        )
+        values = queues.queue_settings(admin, queue)
     if as_json:
         print_json({"group_id": queue, "settings": values})
     else:

@@ -135,8 +135,9 @@ _OF_KLAMM: Final = (
         0,
         0,
         "group.share.retry.backoff.ms",
-        "The pause before a share group delivers a record for the second time. It doubles with each further attempt.",
-        _DAY_MS,
+        "The pause before a share group delivers a record for the second time. It doubles with each further attempt. "
+        "Each pause is up to a fifth shorter, so that records that failed together do not return together.",
+        7 * _DAY_MS,
     ),
     number_key(
         "share.retry.backoff.max.ms",
@@ -145,7 +146,7 @@ _OF_KLAMM: Final = (
         300_000,
         "group.share.retry.backoff.max.ms",
         "The longest pause before a share group delivers a record again.",
-        _DAY_MS,
+        7 * _DAY_MS,
     ),
     ConfigKey(
         "share.acquire.mode",
@@ -164,7 +165,7 @@ _DEFINITIONS: Final = (
     *_OF_KLAMM,
     *(key for protocol in _PROTOCOLS for key in _of_each_protocol(protocol)),
     _number("share.record.lock.duration.ms", 1_000, 30_000, "How long a member of a share group may hold a record."),
-    _number("share.delivery.count.limit", 2, 5, "The most times that a share group delivers one record."),
+    _number("share.delivery.count.limit", 1, 5, "The most times that a share group delivers one record."),
     _number("share.partition.max.record.locks", 100, 2_000, "How many records of a partition a share group may hold."),
     ConfigKey(
         "share.auto.offset.reset",
@@ -259,8 +260,8 @@ LIMITS: Final[Mapping[str, tuple[Limit | None, Limit | None]]] = {
             | _between(f"{protocol}.assignment.interval.ms", 0, 15_000)
         ).items()
     },
-    **_between("share.record.lock.duration.ms", 15_000, 60_000),
-    **_between("share.delivery.count.limit", 2, 10),
+    **_between("share.record.lock.duration.ms", 5_000, _DAY_MS // 2),
+    **_between("share.delivery.count.limit", 1, 100),
     **_between("share.partition.max.record.locks", 100, 4_000),
     "streams.num.standby.replicas": (None, Limit("group.streams.max.standby.replicas", 2)),
     "streams.num.warmup.replicas": (None, Limit("group.streams.max.warmup.replicas", 20)),

@@ -1,23 +1,12 @@
 """A task queue with retries and dead letters. Start more workers with the same group_id, and they share the jobs."""
 
-from contextlib import suppress
+from klamm.client import Admin, Consumer, Producer, ShareConsumer
 
-from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer, ShareConsumer, TopicAlreadyExistsError
-
-SETTINGS = {
-    "share.delivery.count.limit": "3",
-    "share.retry.backoff.ms": "100",  # the pause doubles with each attempt
-    "errors.deadletterqueue.topic.name": "dlq.mails",
-    "errors.deadletterqueue.copy.record.enable": "true",
-}
-with Admin() as admin:
-    with suppress(TopicAlreadyExistsError):
-        for_dead_letters = {"errors.deadletterqueue.group.enable": "true"}
-        admin.create_topics([NewTopic("mails", 1), NewTopic("dlq.mails", 1, topic_configs=for_dead_letters)])
-    admin.alter_configs([ConfigResource("group", "mailers", SETTINGS)])
+with Admin() as admin:  # creates the topics mails and dlq.mails and the group mails, unless they exist
+    admin.ensure_queue("mails", attempts=3, backoff_ms=100)  # the pause doubles with each attempt
 
 # This worker ends after a second without jobs. It logs each ConnectionError, and goes on.
-queue = ShareConsumer("mails", group_id="mailers", suppress=ConnectionError, consumer_timeout_ms=1000)
+queue = ShareConsumer("mails", group_id="mails", suppress=ConnectionError, consumer_timeout_ms=1000)
 with queue, Producer() as producer:
     for address in ("ada@example.org", "busy@example.org", "down@example.org", "nobody"):
         producer.send("mails", address.encode()).get()

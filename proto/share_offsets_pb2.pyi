@@ -227,7 +227,7 @@ Global___SharePartitionOffsets: _TypeAlias = SharePartitionOffsets  # noqa: Y015
 
 @_typing.final
 class AlterShareGroupOffsetsRequest(_message.Message):
-    """The group must have no members. It is created if it does not exist."""
+    """The group must have no members if a partition has a snapshot. It is created if it does not exist."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -260,7 +260,9 @@ class SharePartitionReset(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     @_builtins.property
-    def snapshot(self) -> Global___ShareSnapshot: ...
+    def snapshot(self) -> Global___ShareSnapshot:
+        """Absent: the group gets start offsets in all partitions of the topic that lack one, as if a member had subscribed."""
+
     def __init__(
         self,
         *,

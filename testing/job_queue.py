@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from ..client.admin.queue_setup import BACKOFF, DEAD_LETTER_TOPIC
 from ..client.operations import queues
 from ..client.operations.dead_letters import origin_of
 from ..client.operations.wording import count_of
@@ -15,7 +16,7 @@ from ..proto.identifiers import TopicPartition
 from .group import Group
 from .kit_client import KitClient
 from .record import Record
-from .topic import Topic, described, ensure_topic
+from .topic import Topic, described
 from .waiting import WAIT_SECONDS_MAX, NotYet, Twin, awaitable, wait_for
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ class Queue:
         """
         __tracebackhide__ = True
         settings = wait_for(lambda: queues.queue_settings(self._client.admin, self.name), "the settings of the queue")
-        if not (topic := settings[queues.DEAD_LETTER_TOPIC]):
+        if not (topic := settings[DEAD_LETTER_TOPIC]):
             raise ClusterStateError(f"queue {self.name!r} has no dead-letter topic")
         # A letter is written again if the leader changes at that moment.
         found = {
@@ -153,10 +154,10 @@ def ensure_queue(client: KitClient, name: str, topics: Collection[str], settings
     queue = Queue(client, name)
     if not all(isinstance(topic, str) for topic in topics):
         raise ValueError(f'a queue takes names of topics, as in queue("mailers", "mails"), not {topics!r}')
-    for topic in topics:
-        ensure_topic(client, topic)
     given = as_texts({key: value for key, value in settings.items() if value is not None})
-    wait_for(lambda: queues.set_up_queue(client.admin, name, topics, given), f"queue {name!r} to be set up")
+    # A queue that has no pause yet must not get the default one: a test would have to wait for it.
+    given.setdefault(BACKOFF, wait_for(lambda: queues.queue_settings(client.admin, name), "a broker")[BACKOFF])
+    wait_for(lambda: client.admin.ensure_queue(name, topics=topics, settings=given), f"queue {name!r} to be set up")
     client.await_metadata()
     return queue
 

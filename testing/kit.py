@@ -11,7 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, Unpack
 
-from ..client.operations.queues import ATTEMPTS, BACKOFF, LOCK
+from ..client.admin.queue_setup import ATTEMPTS, BACKOFF, LOCK
 from ..deploy.control.fault import Fault
 from ..deploy.control.rule_check import check_filters
 from ..deploy.control.timeline import timeline
@@ -321,10 +321,11 @@ class Kit(Assertions):
         backoff_s: float | None = None,
         settings: Mapping[str, object] | None = None,
     ) -> Queue:
-        """Returns a share group, and sets it up: it begins at the earliest record, and has a dead-letter topic.
+        """Returns a queue, and sets it up as `Admin.ensure_queue` does, but without a pause between attempts.
 
-        Missing `topics` are created. `attempts` is the most deliveries of a job, `lock_s` how long a worker may hold
-        one (at least 1), and `backoff_s` the first pause after a failure. `settings` are any others of a group.
+        Missing `topics` are created; the default is `name`. `attempts` is the most deliveries of a job, `lock_s` how
+        long a worker may hold one (at least 1), and `backoff_s` the first pause after a failure. `settings` are any
+        others of a group.
 
         :raises KafkaError: a setting is not valid, or the group is of another type
         """

@@ -1,7 +1,7 @@
 """The broker's settings for share groups (KIP-932), with Kafka's keys. Pure.
 
 `group.share.assignment.interval.ms` is 0, where Kafka has 1 s, so that a new member has work at once. Kafka lacks the
-settings of the pause between attempts, and that of the acquire mode.
+settings of the pause between attempts, and that of the acquire mode. Its limits for attempts and locks are narrower.
 """
 
 from __future__ import annotations

@@ -36,7 +36,10 @@ class ShareOffsetCalls(GroupCalls):
         await check_count(context, request.partitions, OFFSETS_PER_REQUEST_MAX, "partitions")
         try:
             resets = [
-                PartitionReset(each.topic, each.partition, _snapshot(each.snapshot)) for each in request.partitions
+                PartitionReset(
+                    each.topic, each.partition, _snapshot(each.snapshot) if each.HasField("snapshot") else None
+                )
+                for each in request.partitions
             ]
         except ValueError as error:
             await abort(context, ErrorCode.INVALID_REQUEST, str(error))

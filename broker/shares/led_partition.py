@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
+from zlib import crc32
 
 from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
@@ -90,7 +91,7 @@ class LedPartition:
 
     def _configure(self, settings: GroupSettings) -> None:
         self.settings = settings
-        self.state.rules = rules_of(settings)
+        self.state.rules = rules_of(settings)._replace(jitter_seed=crc32(f"{self.group_id} {self._leader}".encode()))
         self.reader.is_committed_only = settings.share_isolation_level == "read_committed"
         if self.state.core is not None:
             self.state.core.configure(self.state.rules)

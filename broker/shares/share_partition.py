@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from ...proto.errors import ErrorCode
 from .delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
@@ -52,6 +53,16 @@ class DeliveryRules(NamedTuple):
     retry_backoff_ms: int = 0  # the pause after the first attempt; it doubles with each further one
     retry_backoff_max_ms: int = 0
     has_dead_letters: bool = False
+    jitter_seed: int | None = None  # None: pauses have their full length
+
+
+def backoff_ms(rules: DeliveryRules, offset: int, attempt: int) -> int:
+    """The pause after a failed attempt. Jitter takes up to a fifth off, so the settings stay upper bounds."""
+    first_ms = rules.retry_backoff_ms
+    pause_ms = min(first_ms << min(attempt - 1, 30), max(rules.retry_backoff_max_ms, first_ms))
+    if rules.jitter_seed is None:
+        return pause_ms
+    return pause_ms - crc32(f"{offset} {attempt}".encode(), rules.jitter_seed) % (pause_ms // 5 + 1)
 
 
 class LogSlice(NamedTuple):
@@ -329,7 +340,7 @@ class SharePartition:
         if count >= rules.delivery_count_limit:
             self._archive(run, reason)
             return
-        pause_ms = min(rules.retry_backoff_ms << (count - 1), max(rules.retry_backoff_max_ms, rules.retry_backoff_ms))
+        pause_ms = backoff_ms(rules, run.first_offset, count)
         status = Status(_AVAILABLE, count, "", now_ms + pause_ms, is_suspect, self.sequence + 1)
         self._change(run, status)
         self._skip_deleted(run)

@@ -48,10 +48,10 @@ from ..structs import (
 )
 from .client_warnings import AsyncClientWarningAdmin
 from .connections import AsyncConnectionAdmin
+from .queue_setup import AsyncQueueAdmin
 from .records import AsyncRecordAdmin
 from .security import AsyncSecurityAdmin
 from .set_aside import AsyncSetAsideAdmin
-from .share_groups import AsyncShareGroupAdmin
 from .transactions import AsyncTransactionAdmin
 
 Result = TypeVar("Result")
@@ -68,7 +68,7 @@ gives up.
 
 
 class AsyncAdmin(
-    AsyncShareGroupAdmin,
+    AsyncQueueAdmin,
     AsyncRecordAdmin,
     AsyncTransactionAdmin,
     AsyncSecurityAdmin,
@@ -531,6 +531,7 @@ class Admin:
     remove_members_from_consumer_group = _blocking(AsyncAdmin.remove_members_from_consumer_group)
     list_offsets = _blocking(AsyncAdmin.list_offsets)
 
+    ensure_queue = _blocking(AsyncAdmin.ensure_queue)
     list_share_groups = _blocking(AsyncAdmin.list_share_groups)
     describe_share_groups = _blocking(AsyncAdmin.describe_share_groups)
     delete_share_groups = _blocking(AsyncAdmin.delete_share_groups)

@@ -91,9 +91,13 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
         :raises UnknownTopicOrPartitionError, InvalidRequestError: for the first partition that failed; the others
             were changed
         """
+        await self._alter_share_offsets(group_id, {name: _snapshot_message(state) for name, state in offsets.items()})
+
+    async def _alter_share_offsets(self, group_id: str, states: Mapping[Partition, pb.ShareSnapshot | None]) -> None:
+        """With None, the group begins to read the partition's topic, unless it does already."""
         request = pb.AlterShareGroupOffsetsRequest(group_id=group_id)
-        for (topic, partition), state in offsets.items():
-            request.partitions.add(topic=topic, partition=partition, snapshot=_snapshot_message(state))
+        for (topic, partition), snapshot in states.items():
+            request.partitions.add(topic=topic, partition=partition, snapshot=snapshot)
 
         async def alter(client: CoordinatorClient) -> pb.AlterShareGroupOffsetsResponse:
             response: pb.AlterShareGroupOffsetsResponse = await client.call(

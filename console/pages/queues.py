@@ -11,6 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...client.admin.queue_setup import DEAD_LETTER_TOPIC
 from ...client.operations import queues
 from ...client.operations.dead_letters import PROGRESS_PREFIX
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
@@ -50,7 +51,7 @@ async def queue_page(request: Request) -> Response:
     resource = queues.group_resource(group_id)
     described = await if_allowed(admin.describe_configs([resource]))
     settings = None if described is None else {each.name: each.value for each in described[resource]}
-    topic = None if settings is None else settings.get(queues.DEAD_LETTER_TOPIC) or ""
+    topic = None if settings is None else settings.get(DEAD_LETTER_TOPIC) or ""
     letters: list[ShownRecord] = []
     scanned, error = Scanned(), ""
     try:

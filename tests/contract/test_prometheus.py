@@ -24,7 +24,6 @@ from harness.samples import sample
 from harness.waiting import wait_for
 from kafka import KafkaConsumer, KafkaProducer
 from klamm.client import Admin, NewTopic
-from klamm.client.operations.queues import set_up_queue
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.polling import poll
 
@@ -138,7 +137,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]
 
         with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
             admin.create_topics([NewTopic("orders", 1, 3)])
-            set_up_queue(admin, "mailers", ["orders"], {"share.auto.offset.reset": "earliest"})
+            admin.ensure_queue("mailers", topics=["orders"])
         thread = threading.Thread(target=work)
         thread.start()
         prometheus = Prometheus(tmp_path_factory.mktemp("prometheus"), cluster, free_range(1))

@@ -19,7 +19,6 @@ from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
-from klamm.client.operations.queues import set_up_queue
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 from PIL import Image
 from playwright.sync_api import Browser, Page, expect, sync_playwright
@@ -334,7 +333,7 @@ def test_a_queue_shows_its_jobs_and_dead_letters(page: Page, cluster: StandingCl
     servers = cluster.layout.bootstrap_servers
     with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
         admin.create_topics([NewTopic("mails", 1, 3)])
-        set_up_queue(admin, "mailers", ["mails"], {"share.retry.backoff.ms": "300000"})
+        admin.ensure_queue("mailers", topics=["mails"], backoff_ms=300_000)
         for name in ("ann", "ben", "eva"):
             producer.send("mails", json.dumps({"to": f"{name}@example.org"}).encode()).get()
         with ShareConsumer(

@@ -15,7 +15,7 @@ from ...coordination.append_errors import error_of_append
 from ...coordination.batches import batch_size_bytes
 from ...shares.snapshot_codec import decode_snapshot, encode_snapshot, snapshot_problem
 from ..modern.membership import Refused
-from ..modern.topics_view import TopicsView
+from ..modern.topics_view import TopicMetadata, TopicsView
 from ..offset_removal import OffsetRemoval
 from ..shard import GroupEntry, GroupShard
 from ..share_lookup import find_share_group
@@ -23,7 +23,7 @@ from .group import ShareGroup
 from .offset_requests import ChangedOffsets, DescribedOffsets, DescribedPartition, Outcome, PartitionReset
 from .state_appends import BATCH_BYTES, append, commit
 from .state_keeper import StateKeeper, confirmed
-from .stored_partitions import Changes, StoredPartitions
+from .stored_partitions import NO_STARTS, Changes, Starts, StoredPartitions
 from .stored_records import StoredPartition
 
 logger = logging.getLogger(__name__)
@@ -75,17 +75,21 @@ class OffsetAdmin:
 
     async def alter(self, group_id: str, resets: Sequence[PartitionReset]) -> ChangedOffsets:
         """Replaces snapshots. Creates the group if it does not exist, as Kafka does."""
-        epochs = await self._leader_epochs(group_id, resets)
+        replaced = [each for each in resets if each.snapshot is not None]
+        epochs, starts = await self._leader_epochs(group_id, replaced), NO_STARTS
+        begun = {each.topic for each in resets if each.snapshot is None}
+        if begun and not isinstance(current := self._shard_of(group_id), ErrorCode):
+            starts = await self._keeper.look_up_starts(current, group_id, sorted(begun))
         if isinstance(found := self._find(group_id, create=True), Refused):
             return ChangedOffsets(*found)
         shard, entry, group = found
-        if error := group.check_delete():
+        if (replaced or not begun) and (error := group.check_delete()):
             return ChangedOffsets(error, error.message)
         shard.carry_out(entry, group, group.create(shard.clock.monotonic_ms()))
         if group.is_gone:  # its record was refused
             shard.maybe_forget(entry)
             return ChangedOffsets(ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_NOT_AVAILABLE.message)
-        outcomes, changes = _reset(shard, group.stored, resets, epochs)
+        outcomes, changes = _reset(shard, group.stored, resets, epochs, starts)
         return await self._change(shard, entry, group.stored, changes, outcomes)
 
     async def _leader_epochs(self, group_id: str, resets: Sequence[PartitionReset]) -> dict[TopicIdPartition, int]:
@@ -165,13 +169,18 @@ def _reset(
     stored: StoredPartitions,
     resets: Sequence[PartitionReset],
     epochs: Mapping[TopicIdPartition, int],
+    starts: Starts,
 ) -> tuple[list[Outcome], Changes]:
     outcomes: list[Outcome] = []
     changes: dict[TopicIdPartition, StoredPartition] = {}
+    begun: dict[str, TopicMetadata] = {}
     for name, number, snapshot in resets:
         topic = shard.context.factory.topics.topic(name)
         if topic is None or not 0 <= number < topic.partition_count:
             outcomes.append(_UNKNOWN)
+        elif snapshot is None:
+            outcomes.append(Outcome())
+            begun[name] = topic
         elif problem := snapshot_problem(snapshot):
             outcomes.append(Outcome(ErrorCode.INVALID_REQUEST, problem))
         else:
@@ -179,4 +188,4 @@ def _reset(
             partition = TopicIdPartition(topic.topic_id, number)
             state = encode_snapshot(snapshot._replace(log_epoch=epochs.get(partition, NONE_ID)))
             changes[partition] = stored.reset(topic, number, state)
-    return outcomes, changes
+    return outcomes, {**stored.begun(begun.values(), starts), **changes}

@@ -29,7 +29,7 @@ class DescribedOffsets(NamedTuple):
 class PartitionReset(NamedTuple):
     topic: str
     partition: int
-    snapshot: Snapshot
+    snapshot: Snapshot | None  # None: begin to read the whole topic, and keep the offsets that it has already
 
 
 class Outcome(NamedTuple):

@@ -175,8 +175,7 @@ def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None
     klamm.topic("mails").seed(["aborted"], aborted=True)  # so that the offsets change
     klamm.topic("mails").seed(["failed", "done", "bad"])
     with worker() as consumer:
-        jobs = {job.value: job for job in take(consumer, 4)}
-        jobs[b"aborted"].accept()
+        jobs = {job.value: job for job in take(consumer, 3)}
         jobs[b"done"].accept()
         jobs[b"bad"].reject()
         jobs[b"failed"].release()

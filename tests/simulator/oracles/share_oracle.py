@@ -152,7 +152,7 @@ class ShareOracle:
             delivery.due_ms += self._rules.lock_duration_ms
         elif kind is AcknowledgeType.RELEASE:
             pause_ms = self._rules.retry_backoff_ms * 2 ** (delivery.count - 1)
-            delivery.due_ms += min(pause_ms, self._rules.retry_backoff_max_ms)
+            delivery.due_ms += min(pause_ms, self._rules.retry_backoff_max_ms) * 4 // 5  # with the most jitter
         delivery.job.is_accepted |= kind in (AcknowledgeType.ACCEPT, AcknowledgeType.GAP)
         delivery.job.is_archived |= kind is AcknowledgeType.REJECT
 

@@ -171,7 +171,7 @@ async def test_a_waiting_member_is_woken_by_the_end_of_a_pause_and_by_free_locks
     released_ms = it.monotonic_ms()
     await say(it, one, 1, 1, RELEASE)
     assert await ranges(take(other)) == [(1, 1, 2)]
-    assert it.monotonic_ms() >= released_ms + 20
+    assert it.monotonic_ms() >= released_ms + 16  # jitter takes up to a fifth off
 
 
 @with_share_leader()

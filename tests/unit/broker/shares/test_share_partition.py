@@ -14,6 +14,7 @@ from klamm.broker.shares.share_partition import (
     Demand,
     LogSlice,
     SharePartition,
+    backoff_ms,
 )
 from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.proto.errors import ErrorCode
@@ -234,6 +235,13 @@ def test_offsets_without_records_are_never_delivered_and_make_no_lag() -> None:
     queue.say(GAP, 1_000_000, 1_000_004)
     queue.say(ACCEPT, 1_000_006, 1_000_009)
     assert queue.store() == Snapshot(queue.end_offset)
+
+
+@pytest.mark.parametrize(("attempt", "full_ms"), [(1, 5_000), (3, 20_000), (11, 3_600_000), (100, 3_600_000)])
+def test_jitter_spreads_pauses_over_their_last_fifth(attempt: int, full_ms: int) -> None:
+    rules = DeliveryRules(retry_backoff_ms=5_000, retry_backoff_max_ms=3_600_000, jitter_seed=7)
+    pauses = [backoff_ms(rules, offset, attempt) / full_ms for offset in range(200)]
+    assert {min(int(each * 50), 49) for each in pauses} == set(range(40, 50)) and max(pauses) <= 1
 
 
 def test_deleted_records_are_skipped_but_those_in_work_still_make_dead_letters() -> None:

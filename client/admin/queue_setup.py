@@ -1,0 +1,189 @@
+"""The method of Admin and AsyncAdmin that sets up a job queue, and the defaults of such a queue."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
+from typing import Final
+
+from ...proto.errors import (
+    GroupAuthorizationFailedError,
+    GroupIdNotFoundError,
+    InvalidConfigurationError,
+    KafkaError,
+    TopicAlreadyExistsError,
+    TopicAuthorizationFailedError,
+    UnknownTopicOrPartitionError,
+)
+from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
+from ..structs import ConfigEntry, ConfigResource, ConfigResourceType, CreatedTopic, NewTopic, TopicInfo
+from .share_groups import AsyncShareGroupAdmin
+
+logger = logging.getLogger(__name__)
+
+START: Final = "share.auto.offset.reset"
+ISOLATION: Final = "share.isolation.level"
+ATTEMPTS: Final = "share.delivery.count.limit"
+LOCK: Final = "share.record.lock.duration.ms"
+BACKOFF: Final = "share.retry.backoff.ms"
+BACKOFF_MAX: Final = "share.retry.backoff.max.ms"
+DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+COPY_RECORD: Final = "errors.deadletterqueue.copy.record.enable"
+TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
+"""A setting of topics."""
+
+DEFAULTS: Final = {
+    START: "earliest",
+    ISOLATION: "read_committed",
+    ATTEMPTS: "20",
+    LOCK: "30000",
+    BACKOFF: "5000",
+    BACKOFF_MAX: "3600000",
+    COPY_RECORD: "true",
+}
+_JOB_TOPIC: Final = {"retention.ms": str(14 * 86_400_000)}
+_DEAD_LETTERS: Final = {"retention.ms": str(30 * 86_400_000), TAKES_DEAD_LETTERS: "true"}
+_BATCH_BYTES: Final = "max.message.bytes"
+_HEADERS_BYTES: Final = 16 * 1024
+"""Room for the headers that a dead letter has beyond those of its record."""
+
+
+class AsyncQueueAdmin(AsyncShareGroupAdmin):
+    """A part of `AsyncAdmin`, which has the methods that are only declared here."""
+
+    create_topics: Callable[..., Awaitable[list[CreatedTopic]]]
+    delete_topics: Callable[..., Awaitable[None]]
+    describe_topics: Callable[..., Awaitable[list[TopicInfo]]]
+    describe_configs: Callable[..., Awaitable[dict[ConfigResource, list[ConfigEntry]]]]
+    alter_configs: Callable[..., Awaitable[None]]
+
+    async def ensure_queue(
+        self,
+        name: str,
+        *,
+        topics: Collection[str] = (),
+        partitions: int | None = None,
+        attempts: int | None = None,
+        backoff_ms: int | None = None,
+        max_backoff_ms: int | None = None,
+        lock_ms: int | None = None,
+        dead_letter_topic: str | None = None,
+        settings: Mapping[str, str] | None = None,
+    ) -> None:
+        """Creates whatever a job queue lacks: its topics, a dead-letter topic, and the share group `name`.
+
+        Many processes may call it at once. Existing topics keep their settings, and so does the group, except for
+        those that an argument names. A user who may not see the group's settings only checks that the topics exist.
+
+        :param topics: the topics with the jobs. Default: those that the queue has already, or else `name`
+        :param partitions: for topics that are created. Default: the cluster's
+        :param attempts: the most deliveries of a job, 1 to 100. Default: 20
+        :param backoff_ms: the pause after the first attempt. It doubles with each further one. Default: 5 s
+        :param max_backoff_ms: the longest pause, up to 7 days. Default: 1 h
+        :param lock_ms: how long a worker may hold a job without renewing it, 5 s to 12 h. Default: 30 s
+        :param dead_letter_topic: "" for none. Default: "dlq." and `name`
+        :param settings: any other settings of the group
+        :raises InvalidConfigurationError: a value is not allowed
+        :raises GroupIdNotFoundError: the group is of another type
+        :raises GroupAuthorizationFailedError, TopicAuthorizationFailedError: the user may not create what is missing
+        """
+        named = {ATTEMPTS: attempts, BACKOFF: backoff_ms, BACKOFF_MAX: max_backoff_ms, LOCK: lock_ms}
+        merged = {**named, DEAD_LETTER_TOPIC: dead_letter_topic}.items()
+        given = {key: str(value) for key, value in (*(settings or {}).items(), *merged) if value is not None}
+        names = [topics] if isinstance(topics, str) else list(topics)
+        clock = self._client().clock
+        deadline_ms = clock.monotonic_ms() + self._config.request_timeout_ms
+        while True:
+            try:
+                return await _ensure(self, name, names, -1 if partitions is None else partitions, given)
+            except UnknownTopicOrPartitionError:  # a broker has not heard of a new topic yet
+                if clock.monotonic_ms() > deadline_ms:
+                    raise
+                await asyncio.sleep(0.05)
+            except (GroupAuthorizationFailedError, TopicAuthorizationFailedError) as error:
+                advice = f"A user with more rights must set up the queue first: klamm queues setup {name}"
+                raise type(error)(f"{error}. {advice}") from None
+
+
+async def _ensure(admin: AsyncQueueAdmin, name: str, topics: list[str], partitions: int, given: dict[str, str]) -> None:
+    group = ConfigResource(ConfigResourceType.GROUP, name)
+    try:
+        entries = (await admin.describe_configs([group]))[group]
+        begun = await _topics_of(admin, name)
+    except GroupAuthorizationFailedError:
+        if not all([await _exists(admin, topic) for topic in topics or [name]]):
+            raise
+        if given:
+            logger.warning("queue_settings_not_checked queue=%r: the user may not see the group's settings", name)
+        return
+    topics = topics or sorted(begun) or [name]
+    own = {each.name: each.value or "" for each in entries if each.source == "GROUP"}
+    wanted = {**DEFAULTS, DEAD_LETTER_TOPIC: f"dlq.{re.sub('[^a-zA-Z0-9._-]', '-', name)}", **own, **given}
+    # Not what the group has already: brokers would then write another user's dead letters with the caller's rights.
+    changes = {key: value for key, value in wanted.items() if own.get(key) != value}
+    dead_letters, is_new = wanted[DEAD_LETTER_TOPIC], False
+    if dead_letters in topics:
+        raise KafkaError(f"{dead_letters!r} cannot be both a topic of the queue and that for its dead letters")
+    if changes:
+        checked = ConfigResource(group.resource_type, name, {**changes, DEAD_LETTER_TOPIC: ""})
+        await admin.alter_configs([checked], validate_only=True)
+    for topic in topics:
+        if not await _exists(admin, topic):
+            await _create(admin, NewTopic(topic, partitions, topic_configs=_JOB_TOPIC))
+    if DEAD_LETTER_TOPIC in changes and dead_letters:
+        is_new = await _ensure_dead_letters(admin, dead_letters, topics, enable=True)
+    elif dead_letters:
+        with suppress(TopicAuthorizationFailedError):  # workers need no rights on it
+            await _ensure_dead_letters(admin, dead_letters, topics, enable=False)
+    try:
+        if changes:
+            await admin.alter_configs([ConfigResource(group.resource_type, name, changes)])
+    except InvalidConfigurationError:
+        if is_new and DEAD_LETTER_TOPIC in given:  # the brokers have refused its name
+            await admin.delete_topics([dead_letters])
+        raise
+    if new := [(topic, 0) for topic in topics if topic not in begun]:
+        await admin._alter_share_offsets(name, dict.fromkeys(new))
+
+
+async def _topics_of(admin: AsyncQueueAdmin, name: str) -> set[str]:
+    """The topics in which a share group has start offsets. :raises GroupIdNotFoundError: it is of another type"""
+    try:
+        group = (await admin.describe_consumer_groups([name]))[name]
+    except GroupIdNotFoundError:
+        return set()
+    return set() if group.state == "Dead" else {each.topic for each in await admin.list_share_group_offsets(name)}
+
+
+async def _ensure_dead_letters(admin: AsyncQueueAdmin, name: str, sources: list[str], *, enable: bool) -> bool:
+    """Returns True if it has created the topic. A new one takes the largest records of the sources."""
+    if await _exists(admin, name):
+        if enable:
+            topic = ConfigResource(ConfigResourceType.TOPIC, name, {TAKES_DEAD_LETTERS: "true"})
+            with suppress(TopicAuthorizationFailedError):  # if it needs the setting, the brokers will say so
+                await admin.alter_configs([topic])
+        return False
+    replicas = max(len(each.partitions[0].replicas) for each in await admin.describe_topics(sources))
+    found = await admin.describe_configs(ConfigResource(ConfigResourceType.TOPIC, each) for each in sources)
+    size = max(int(each.value) for entries in found.values() for each in entries if each.name == _BATCH_BYTES)
+    configs = {**_DEAD_LETTERS, _BATCH_BYTES: str(min(size + _HEADERS_BYTES, RECORD_BATCH_BYTES_MAX))}
+    return await _create(admin, NewTopic(name, 1, replicas, topic_configs=configs))
+
+
+async def _exists(admin: AsyncQueueAdmin, topic: str) -> bool:
+    try:
+        return bool(await admin.describe_topics([topic]))
+    except UnknownTopicOrPartitionError:
+        return False
+
+
+async def _create(admin: AsyncQueueAdmin, topic: NewTopic) -> bool:
+    """Returns False if somebody else was quicker. Either way, the broker that answers then knows the topic."""
+    try:
+        return bool(await admin.create_topics([topic]))
+    except TopicAlreadyExistsError:
+        await admin.describe_topics([topic.name])
+        return False
