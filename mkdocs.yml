@@ -80,6 +80,7 @@ nav:
           - use/console.md
           - use/transactions.md
           - use/queues.md
+          - use/delays.md
           - use/grpc.md
       - Test a program:
           - testing/index.md
@@ -127,6 +128,7 @@ nav:
       - internals/architecture.md
       - internals/rules.md
       - internals/consumer-groups.md
+      - internals/ladder.md
       - internals/durability.md
       - internals/performance.md
       - internals/simulator.md

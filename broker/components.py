@@ -22,6 +22,7 @@ from ..transport.tls.certificates import Certificates
 from .access.client_warnings import ClientWarnings
 from .config import BROKER_DEFINITION, BrokerConfig
 from .coordination.replica_log import ReplicaStateLogs
+from .delays.movers import Movers
 from .dynamic_config import DynamicConfig
 from .gateway.job_streams import JobStreams
 from .groups.coordinator import GroupCoordinator
@@ -221,6 +222,8 @@ class BrokerComponents:
             self._producer_ids.next_id,
             config.network,
         )
+        self.movers = Movers(self.replica_manager, self.forwarder, self._clock, self._fail)
+        self.metadata.add_listener(self.movers.metadata_applied)
         ask_broker = partial(ask_over, self.forwarder.links)
         self.groups = GroupCoordinator(
             broker_id=config.node_id,

@@ -493,6 +493,7 @@ class BrokerServer:
         if self._faults is not None:
             await self._faults.stop_time_travel()
         clean = self._failure is None and self._serving
+        await components.movers.stop(finishes_steps=clean)
         if clean:
             await components.lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)
         if self._serving:

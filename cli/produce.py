@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import logging
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, cast
@@ -15,6 +17,8 @@ import typer
 
 from ..client.operations.archive.schema_log import SCHEMAS_TOPIC, is_bound_to_offset
 from ..client.operations.record_json import NewRecord, parse_json_line
+from ..client.operations.record_range import parse_time_ms
+from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of, did_you_mean
 from ..proto.errors import KafkaError, KafkaTimeoutError, MessageSizeTooLargeError, UnknownTopicOrPartitionError
 from ..schemas.sandbox import BlockingSandbox
@@ -118,6 +122,12 @@ def produce(
             help="With --json: send each record to the partition that its line names. Default: choose by the key.",
         ),
     ] = False,
+    delay: Annotated[
+        str | None, typer.Option("--delay", help="Deliver each record after this time, such as 90s or 2d.")
+    ] = None,
+    at: Annotated[
+        str | None, typer.Option("--at", help="Deliver the records at this time, such as 2027-01-31T12:00:00.")
+    ] = None,
     compression: Annotated[str, typer.Option("--compression", "-z", help="none, gzip, snappy, lz4 or zstd.")] = "none",
     acks: Annotated[
         str,
@@ -167,6 +177,7 @@ def produce(
         raise typer.BadParameter("--keep-partitions requires --json, and cannot be used with --partition")
     if transactional and acks not in ("all", "-1"):
         raise typer.BadParameter("--transactional requires --acks all")
+    when = _when(delay, at)
     headers = tuple((name, value.encode()) for name, value in parse_pairs(header or [], "--header"))
     parse = _line_parser(key_separator, as_json)
     choices: dict[Part, Choice] = {
@@ -207,7 +218,7 @@ def produce(
         transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS,
     )
     with _explained_delays(), producer:
-        is_new = _create_if_missing(bootstrap_servers, producer, topic)
+        is_new = not when and _create_if_missing(bootstrap_servers, producer, topic)
         if file is None and sys.stdin.isatty():
             print("Type one record per line. Press Ctrl-D to finish.", file=sys.stderr)
         source: Any = nullcontext(sys.stdin.buffer) if file is None else file.open("rb")
@@ -215,7 +226,7 @@ def produce(
         try:
             with transaction, source as stream, _FileProgress(file) as advance:
                 lines = _lines(stream if encoding is None else encoding.lines(stream), advance)
-                _send_all(producer, topic, lines, record_of, outcome)
+                _send_all(partial(producer.send, topic, **when), lines, record_of, outcome)
         except _LineError as error:
             if transactional:
                 raise
@@ -226,6 +237,18 @@ def produce(
     _report(outcome, topic, is_new)
     if outcome.failed:
         raise typer.Exit(1)
+
+
+def _when(delay: str | None, at: str | None) -> dict[str, Any]:
+    """The arguments of `Producer.send` for these options. :raises typer.BadParameter: they are not valid"""
+    if delay is not None and at is not None:
+        raise typer.BadParameter("--delay and --at cannot be used together")
+    try:
+        if at is not None:
+            return {"at": datetime.fromtimestamp(parse_time_ms(at, int(time.time() * 1000)) / 1000, UTC)}
+        return {} if delay is None else {"delay": parse_duration_ms(delay) / 1000}
+    except (ValueError, OverflowError, OSError) as error:
+        raise typer.BadParameter(str(error), param_hint="--delay" if at is None else "--at") from None
 
 
 def _encoding(
@@ -258,13 +281,13 @@ def _line_parser(key_separator: str | None, as_json: bool) -> Callable[[bytes], 
 
 
 def _send_all(
-    producer: Producer, topic: str, lines: Iterable[bytes], record_of: Callable[[bytes], NewRecord], outcome: _Outcome
+    send: Callable[..., Any], lines: Iterable[bytes], record_of: Callable[[bytes], NewRecord], outcome: _Outcome
 ) -> None:
     """:raises _LineError: at the first line that cannot be sent"""
     for number, line in enumerate(lines, start=1):
         try:
             key, value, headers, timestamp_ms, partition = record_of(line)
-            future = producer.send(topic, value, key, list(headers) or None, partition, timestamp_ms)
+            future = send(value, key, list(headers) or None, partition, timestamp_ms)
         except MessageSizeTooLargeError:
             raise _LineError(f"line {number}: the record is larger than --max-record-bytes allows") from None
         except (ValueError, KafkaError) as error:

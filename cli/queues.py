@@ -113,6 +113,7 @@ def set_up(
         str | None,
         typer.Option("--dead-letter-topic", metavar="TOPIC", help='The topic for dead letters; "" for none.'),
     ] = None,
+    delays: Annotated[bool, typer.Option(help="Create the two topics in which delayed jobs wait.")] = True,
     config: Annotated[
         list[str] | None,
         typer.Option("--config", "-c", metavar="KEY=VALUE", help="Any other setting of the group. Can be repeated."),
@@ -136,6 +137,7 @@ def set_up(
             max_backoff_ms=_milliseconds(max_backoff, "--max-backoff"),
             lock_ms=_milliseconds(lock, "--lock"),
             dead_letter_topic=dead_letter_topic,
+            delays=delays,
             settings=settings,
         )
         values = queues.queue_settings(admin, queue)

@@ -8,6 +8,7 @@ import logging
 import os
 import time
 import weakref
+from datetime import datetime, timedelta
 from types import TracebackType
 from typing import Any, Final, Self, Unpack
 
@@ -19,6 +20,7 @@ from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .produce.delivery_future import DeliveryFuture
 from .produce.flush import Flush
+from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.producer_core import ProducerCore
 from .structs import Headers, RecordMetadata
 from .transactions import AsyncTransactionMethods, TransactionMethods, Transactions
@@ -75,9 +77,15 @@ class Producer(TransactionMethods):
         headers: Headers | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
     ) -> DeliveryFuture:
         """Sends a record. Blocks for up to `max_block_ms` if the topic is not known yet or the buffer is full.
 
+        With `delay` (seconds or a timedelta) or `at` (a datetime with a time zone), consumers get the record no sooner
+        than that, at most 366 days from now. It gets its partition, offset and timestamp then.
+
+        :raises InvalidTopicError: there is a delay, but the topic is not set up for delays
         :raises KafkaTimeoutError: it blocked for too long
         :raises MessageSizeTooLargeError: the record is larger than `max_request_size`
         :raises KafkaError: the key or value is not bytes, or the partition does not exist
@@ -92,6 +100,11 @@ class Producer(TransactionMethods):
                 key, value = core.serialize(key, value)
             else:
                 key, value, headers = self._context_calls.serialize(topic, key, value, headers)
+        if delay is not None or at is not None:
+            topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
+            if not knows_inbox(core.cluster, topic):
+                core.check_accepts()
+                self._thread.run(find_inbox(core.cluster, topic, self._config.max_block_ms))
         future = core.try_send(topic, value, key, headers, partition, timestamp_ms)
         if future is not None:
             return future
@@ -228,6 +241,8 @@ class AsyncProducer(AsyncTransactionMethods):
         headers: Headers | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
     ) -> DeliveryFuture:
         """Sends a record and returns a future, which can be awaited. Raises the same errors as `Producer.send`."""
         core = self._started()
@@ -235,6 +250,10 @@ class AsyncProducer(AsyncTransactionMethods):
             key, value = core.serialize(key, value)
         else:
             key, value, headers = await self._context_calls.serialize_async(topic, key, value, headers)
+        if delay is not None or at is not None:
+            topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
+            if not knows_inbox(core.cluster, topic):
+                await find_inbox(core.cluster, topic, self._config.max_block_ms)
         deadline_ms = core.cluster.clock.monotonic_ms() + self._config.max_block_ms
         while (future := core.try_send(topic, value, key, headers, partition, timestamp_ms)) is None:
             core.check_accepts()
@@ -253,9 +272,11 @@ class AsyncProducer(AsyncTransactionMethods):
         headers: Headers | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
     ) -> RecordMetadata:
         """Sends a record and waits until it is written."""
-        return await (await self.send(topic, value, key, headers, partition, timestamp_ms))
+        return await (await self.send(topic, value, key, headers, partition, timestamp_ms, delay, at))
 
     async def flush(self, timeout: float | None = None) -> None:
         """Like `Producer.flush`."""

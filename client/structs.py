@@ -232,6 +232,7 @@ class TopicInfo(NamedTuple):
     topic_id: UUID
     is_internal: bool
     partitions: tuple[PartitionInfo, ...]
+    delays_for: UUID | None = None  # if it is an inbox or a ladder: the id of the topic whose delayed records it keeps
 
 
 class BrokerAddress(NamedTuple):

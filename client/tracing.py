@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from datetime import datetime, timedelta
 from time import time_ns
 from typing import Any, Final
 
@@ -111,11 +112,13 @@ class Producer(PlainProducer):
         headers: Any = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
     ) -> DeliveryFuture:
         """Sends like the plain producer, and adds the header `traceparent` if traces are set up."""
         span, headers = _begin_send(self, topic, headers)
         try:
-            future = super().send(topic, value, key, headers, partition, timestamp_ms)
+            future = super().send(topic, value, key, headers, partition, timestamp_ms, delay, at)
         except BaseException as error:
             _fail(span, error)
             span.end()
@@ -134,11 +137,13 @@ class AsyncProducer(PlainAsyncProducer):
         headers: Any = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        delay: float | timedelta | None = None,
+        at: datetime | None = None,
     ) -> DeliveryFuture:
         """Sends like the plain producer, and adds the header `traceparent` if traces are set up."""
         span, headers = _begin_send(self, topic, headers)
         try:
-            future = await super().send(topic, value, key, headers, partition, timestamp_ms)
+            future = await super().send(topic, value, key, headers, partition, timestamp_ms, delay, at)
         except BaseException as error:
             _fail(span, error)
             span.end()

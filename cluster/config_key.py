@@ -77,6 +77,13 @@ def boolean(text: str) -> bool:
     return word == "true"
 
 
+def topic_id(text: str) -> str:
+    """Reads a UUID, or nothing."""
+    if not re.fullmatch("([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?", text):
+        raise ValueError("must be the id of a topic, such as 123e4567-e89b-42d3-a456-426614174000")
+    return text
+
+
 def choice(*allowed: str, hint: str = "") -> Callable[[str], ConfigValue]:
     """Returns a parser that accepts one of these words."""
 

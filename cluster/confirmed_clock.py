@@ -116,6 +116,12 @@ def own_wall_ms(clock: Clock) -> int:
     return clock.own_wall_ms() if isinstance(clock, ConfirmedClock) else clock.wall_ms()
 
 
+def earliest_wall_ms(clock: Clock) -> int:
+    """The time by which to decide that something is due: the machine's or the majority's, whichever is earlier."""
+    ahead_ms = clock.offset_ms if isinstance(clock, ConfirmedClock) else None
+    return clock.wall_ms() - max(0, ahead_ms or 0)
+
+
 def clock_doubt(clock: Clock) -> str | None:
     """See `ConfirmedClock.doubt`."""
     return clock.doubt() if isinstance(clock, ConfirmedClock) else None

@@ -18,6 +18,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final
 
+from ..proto.delays import BINDING
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH, RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
@@ -32,6 +33,7 @@ from .config_key import (
     number_key,
     ratio,
     throttled_replicas,
+    topic_id,
 )
 from .topic_tuning import TUNING_KEYS, WITHOUT_EFFECT
 
@@ -64,6 +66,15 @@ _DEFINITIONS: Final = (
         "How record batches are compressed on disk. `producer` keeps the compression that the producer chose; "
         "otherwise the leader compresses all batches with the given codec.",
         "compression.type",
+    ),
+    ConfigKey(
+        BINDING,
+        "string",
+        topic_id,
+        "",
+        "Makes a topic `T.delayed` or `T.ladder` keep the delayed records of the topic T, whose id this is. "
+        "`klamm queues setup` sets it. It needs Write on T, and cannot be removed.",
+        "",
     ),
     number_key(
         "delete.retention.ms",
@@ -349,6 +360,7 @@ class TopicConfig:
 
     cleanup_policy: str  # "compact", "delete", "compact,delete" or ""
     compression_type: str
+    delay_topic_id: str  # not empty in an inbox or a ladder
     delete_retention_ms: int
     errors_deadletterqueue_group_enable: bool
     file_delete_delay_ms: int
@@ -394,6 +406,11 @@ class TopicConfig:
         A stored value that cannot be read (checked before it was stored) counts as absent.
         """
         return _resolve(tuple((overrides or {}).items()), tuple((cluster_defaults or {}).items()))
+
+    @property
+    def batch_bytes_max(self) -> int:
+        """The size of the largest batch that the topic takes."""
+        return min(self.max_message_bytes, self.segment_bytes)
 
     @property
     def decompressed_batch_bytes_max(self) -> int:

@@ -736,10 +736,13 @@ class TopicDescription(_message.Message):
     ERROR_CODE_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     IS_INTERNAL_FIELD_NUMBER: _builtins.int
+    DELAYS_FOR_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.bytes
     error_code: _builtins.int
     is_internal: _builtins.bool
+    delays_for: _builtins.str
+    """of an inbox or a ladder: its setting delay.topic.id"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionDescription]: ...
     def __init__(
@@ -750,10 +753,11 @@ class TopicDescription(_message.Message):
         error_code: _builtins.int = ...,
         partitions: _abc.Iterable[Global___PartitionDescription] | None = ...,
         is_internal: _builtins.bool = ...,
+        delays_for: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "is_internal", b"is_internal", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delays_for", b"delays_for", "error_code", b"error_code", "is_internal", b"is_internal", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

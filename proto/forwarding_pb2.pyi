@@ -156,6 +156,7 @@ class ForwardedRequest(_message.Message):
     CHECK_PARTITIONS_FIELD_NUMBER: _builtins.int
     WRITE_MARKERS_FIELD_NUMBER: _builtins.int
     PARTITIONS_ADDED_FIELD_NUMBER: _builtins.int
+    MOVED_FIELD_NUMBER: _builtins.int
     LOST_TAKE_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """the response has the same; 0: there is no response"""
@@ -195,6 +196,8 @@ class ForwardedRequest(_message.Message):
     def partitions_added(self) -> _transactions_pb2.AddedPartitions:
         """has no response"""
 
+    @_builtins.property
+    def moved(self) -> Global___ForwardedMove: ...
     def __init__(
         self,
         *,
@@ -212,13 +215,14 @@ class ForwardedRequest(_message.Message):
         check_partitions: _transactions_pb2.CheckPartitionsRequest | None = ...,
         write_markers: _transactions_pb2.WriteMarkersRequest | None = ...,
         partitions_added: _transactions_pb2.AddedPartitions | None = ...,
+        moved: Global___ForwardedMove | None = ...,
         lost_take: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "lost_take", b"lost_take", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "lost_take", b"lost_take", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
@@ -372,6 +376,35 @@ class ForwardedAppend(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedAppend: _TypeAlias = ForwardedAppend  # noqa: Y015
+
+@_typing.final
+class ForwardedMove(_message.Message):
+    """Deletes the records of an inbox or a ladder that were moved on."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    end_offset: _builtins.int
+    leader_epoch: _builtins.int
+    """of the last record below `end_offset`"""
+    @_builtins.property
+    def partition(self) -> Global___ForwardedPartition: ...
+    def __init__(
+        self,
+        *,
+        partition: Global___ForwardedPartition | None = ...,
+        end_offset: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "leader_epoch", b"leader_epoch", "partition", b"partition"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ForwardedMove: _TypeAlias = ForwardedMove  # noqa: Y015
 
 @_typing.final
 class ForwardedRead(_message.Message):

@@ -72,6 +72,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """tombstones and markers are kept past their time, for a replica that is behind"""
     DEAD_LETTERS_WAIT: _ProblemKind.ValueType  # 57
     """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
+    DELAYED_RECORDS_WAIT: _ProblemKind.ValueType  # 60
+    """an inbox or a ladder keeps records that it cannot move on"""
     OPEN_TO_CLIENTS: _ProblemKind.ValueType  # 61
     """other machines reach a listener at which clients need no login"""
     OPEN_TO_NODES: _ProblemKind.ValueType  # 62
@@ -141,6 +143,8 @@ COMPACTION_WAITS: ProblemKind.ValueType  # 55
 """tombstones and markers are kept past their time, for a replica that is behind"""
 DEAD_LETTERS_WAIT: ProblemKind.ValueType  # 57
 """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
+DELAYED_RECORDS_WAIT: ProblemKind.ValueType  # 60
+"""an inbox or a ladder keeps records that it cannot move on"""
 OPEN_TO_CLIENTS: ProblemKind.ValueType  # 61
 """other machines reach a listener at which clients need no login"""
 OPEN_TO_NODES: ProblemKind.ValueType  # 62

@@ -10,9 +10,11 @@ import asyncio
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from ...cluster.delay_topics import route_of, target_of
 from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.topic_config import INTERNAL_TOPICS
-from ...proto.errors import ErrorCode
+from ...proto.delays import LADDER_SUFFIX, SUFFIXES
+from ...proto.errors import ErrorCode, InvalidTopicError
 from ...proto.identifiers import (
     MAX_TOPIC_NAME_LENGTH,
     RECORD_BATCH_BYTES_MAX,
@@ -149,6 +151,8 @@ class ClientPartitions:
         :param is_tool: the client says that it is one of Kafka's tools, which write to internal topics. That proves
             nothing, so it also needs a right. Otherwise only coordinators write there.
         """
+        if topic.endswith(SUFFIXES) and (target := target_of(self._replicas.partitions.image, topic)) is not None:
+            return self.produce_error(target, transaction) or self._delay_error(topic)
         if self._are_checked():
             if transaction is not None and transaction.transactional_id not in self._transactional_ids:
                 if self._client.transactional_id_error(Operation.WRITE, transaction.transactional_id):
@@ -163,6 +167,16 @@ class ClientPartitions:
         ):
             return None
         return ProduceOutcome(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
+
+    def _delay_error(self, topic: str) -> ProduceOutcome | None:
+        """Refuses records for a ladder, and for an inbox whose records would not be delivered."""
+        if topic.endswith(LADDER_SUFFIX):
+            return ProduceOutcome(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Only brokers write to {topic}")
+        try:
+            route_of(self._replicas.partitions.image, topic)
+        except InvalidTopicError as error:
+            return ProduceOutcome(error.error_code, str(error))
+        return None
 
     def takes(self, beginning: PartitionProduce, size_bytes: int, transaction: ProducerTransaction | None) -> bool:
         """False if a batch of this size would be refused for the client's rights, its size, or another leader."""

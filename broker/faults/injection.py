@@ -54,6 +54,7 @@ class FaultInjection:
             groups=components.groups,
             transactions=components.transactions.coordinator,
             share_manager=components.share_manager,
+            movers=components.movers,
             is_connected=components.is_connected,
         )
         self._time_travel.start()

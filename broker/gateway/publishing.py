@@ -72,6 +72,7 @@ class Publication:
         if name not in self._forwarder.image().topics and await self._caller.view.commands.create_missing([name]):
             raise TopicAuthorizationFailedError(f"there is no topic {name}, and creating it needs the right Create")
         topic = await self._forwarder.find_topic(name)
+        check_publish(self._caller, self._request)  # again, because a new topic may turn out to be an inbox or a ladder
         partitions = iter((await self._assign(topic)).items())
         count = min(len(topic.partitions), len(self._request.records), _PARTITIONS_AT_ONCE)
         if count == 1:

@@ -30,6 +30,7 @@ class LogConfig:
     min_cleanable_dirty_ratio: float = 0.5
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int | None = None
+    writes_log_start: bool = False  # at once, because it says which delayed records were moved
     is_known: bool = True  # False: the topic's settings are not known yet, so nothing may be deleted
 
     @classmethod
@@ -55,6 +56,7 @@ class LogConfig:
             min_cleanable_dirty_ratio=topic_config.min_cleanable_dirty_ratio,
             min_compaction_lag_ms=topic_config.min_compaction_lag_ms,
             max_compaction_lag_ms=None if max_lag_ms > _NEVER else max_lag_ms,
+            writes_log_start=bool(topic_config.delay_topic_id),
         )
 
 

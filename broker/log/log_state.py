@@ -6,6 +6,7 @@
     log_start_offset     where the log starts, so a missing first segment is noticed      a segment below it is deleted
     explained_to         retention or DeleteRecords deleted what is below (rule 36)       (with the log start)
     due_ms               the leader's time at that deletion, if age was the reason        (with the log start)
+    moved_below          delayed records below it were moved on, so they stay hidden      (it need only survive a kill)
     cleaned_by           compaction has left gaps, because of records below this offset   the first gap is
     removed_below        tombstones and markers below it may be gone (rule 41)            they are removed
     copied_clean_below   the log was copied from logs that were compacted up to here      the records are copied
@@ -174,9 +175,11 @@ class LogState:
                 except OSError as error:  # after a restart, followers would keep more than they need
                     logger.warning("log_state_not_written path=%s error=%s", self.path, error)
 
-    def write_log_start(self, offset: Offset) -> None:
+    def write_log_start(self, offset: Offset, *, is_moved: bool = False) -> None:
         """Writes the log start and its explanation, without waiting for the disk."""
         stored = self._starting_at(offset)
+        if is_moved:
+            stored = stored._replace(moved_below=offset)
         if stored != self.stored:
             try:
                 self.write(stored)
@@ -193,7 +196,8 @@ class LogState:
 
     def _starting_at(self, offset: Offset) -> StoredState:
         explained_to, due_ms = (self.explained_to, self.due_ms) if offset else (0, 0)
-        return self.stored._replace(log_start_offset=offset, explained_to=explained_to, due_ms=due_ms)
+        stored = self.stored._replace(moved_below=min(self.stored.moved_below, offset))
+        return stored._replace(log_start_offset=offset, explained_to=explained_to, due_ms=due_ms)
 
     # -- compaction
 

@@ -563,6 +563,8 @@ class PartitionLog:
             # examine anything below the recovery point.
             self.log_start_offset = min(log_start_offset, end_offset)
             try:
+                if end_offset < self.state.stored.moved_below:
+                    self.state.store_log_start(self.log_start_offset)
                 self._lower_checkpoints()
             except OSError as error:
                 take_back()  # nothing was truncated yet; the next attempt has to lower them again
@@ -653,7 +655,7 @@ class PartitionLog:
         moved. `at_once` writes it to disk, so that it survives if the process is killed now; that blocks.
 
         :raises OffsetOutOfRangeError: `offset` is past the log end.
-        :raises KafkaStorageError: `at_once` was set, and the disk failed.
+        :raises KafkaStorageError: it had to be written, and the disk failed.
         """
         if offset > self.log_end_offset:
             raise OffsetOutOfRangeError(f"{self.topic_partition}: log start {offset} would pass {self.log_end_offset}")
@@ -662,6 +664,11 @@ class PartitionLog:
             self.log_start_offset = offset
             self._epochs.truncate_from_start(offset)
         self.state.explain(offset, self.log_start_offset)
+        if self.config.writes_log_start:
+            try:
+                self.state.write_log_start(self.log_start_offset, is_moved=True)
+            except OSError as error:
+                raise self.storage.error("cannot write the log start", error) from error
         if at_once and (moves or self._owes_log_start) and self.checkpoint_now is not None:
             self._owes_log_start = True  # until it is written, even if only a later call succeeds
             try:

@@ -24,7 +24,7 @@ NO_GENERATION: Final = -1
 """The generation of a file that a start has written in place of a lost one. Only its identity and its doubt count."""
 SLOT_POSITIONS: Final = (0, 4096)
 _FORMAT: Final = 1
-_FIELDS: Final = struct.Struct(">h16siqqqqqiqq?B")
+_FIELDS: Final = struct.Struct(">h16siqqqqqiqq?Bq")
 _CHECKSUM_BYTES: Final = 4
 
 
@@ -58,6 +58,7 @@ class StoredState(NamedTuple):
     copied_clean_below: int = 0
     truncation_pending: bool = False
     doubt: int = Doubt.NONE
+    moved_below: int = 0
 
     @property
     def version(self) -> StateVersion:

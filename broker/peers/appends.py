@@ -22,6 +22,8 @@ from ...proto.errors import (
 from ...proto.forwarding_pb2 import ForwardedAppend, ForwardedPartition, ForwardedRequest
 from ...proto.identifiers import ProducerId, TopicIdPartition
 from ...proto.records.batch import HEADER_SIZE, Buffer, parse_header, signed_batch
+from ..replication.batches.batch_preparation import in_thread
+from ..replication.batches.topic_compression import recompress
 from .links import ask
 from .routing import ATTEMPT_MS, Retries, Routing
 
@@ -39,6 +41,13 @@ _REFUSED_BEFORE_APPEND: Final = frozenset(
     }
 )
 """Retriable errors that prove that this attempt has written nothing."""
+
+
+async def compressed_to_fit(batch: Buffer, bytes_max: int) -> Buffer:
+    """Compresses a batch of copies if it is too large: they may have fitted the same limit only that way before."""
+    if len(batch) <= bytes_max:
+        return batch
+    return min(batch, await in_thread(lambda: recompress(bytes(batch), parse_header(batch), "gzip")), key=len)
 
 
 class _Producer(NamedTuple):

@@ -160,6 +160,12 @@ class BatchCache:
             self._size_bytes = 0
 
 
+async def uncompressed_records(batch: bytes, header: RecordBatchHeader) -> bytes:
+    """Like `records_of`, in a thread if that takes long."""
+    records = _small_records(batch, header) if header.compression else records_of(batch, header)
+    return await in_thread(lambda: records_of(batch, header)) if records is None else records
+
+
 def _small_records(batch: bytes, header: RecordBatchHeader) -> bytes | None:
     """The uncompressed records, if decompressing them is quick."""
     if len(batch) > IN_LINE_BYTES_MAX:

@@ -7,7 +7,7 @@ from typing import Final
 
 from ...cluster.image import MetadataImage, TopicImage
 from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
-from ...proto.forwarding_pb2 import ForwardedRead, ForwardedRequest
+from ...proto.forwarding_pb2 import ForwardedRead, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerId, ProducerId, TopicIdPartition
 from ...proto.records.batch import Buffer
 from ...proto.records_pb2 import ReadRequest, ReadResponse
@@ -81,19 +81,25 @@ class Forwarder:
         :raises KafkaError: the partition does not exist, the offset is out of range or its batch cannot be decoded, or
             no leader has responded in time.
         """
-        retries = Retries(timeout_ms)
         forwarded = ForwardedRequest(
             read=ForwardedRead(request=request, max_bytes=max_bytes, record_bytes_max=record_bytes_max)
         )
+        response = await self.ask_leader(request.topic, request.partition, forwarded, timeout_ms)
+        if response.too_large_bytes:
+            raise TooLargeError(response.too_large_bytes)
+        return response.read
+
+    async def ask_leader(
+        self, topic: str, number: int, request: ForwardedRequest, timeout_ms: int
+    ) -> ForwardedResponse:
+        """Repeats a request until the leader has answered. :raises KafkaError: it refuses, or the time is up."""
+        retries = Retries(timeout_ms)
         while True:
-            self._routing.topic_with(request.topic, request.partition)
+            self._routing.topic_with(topic, number)
             try:
-                link = self._routing.to_leader(request.topic, request.partition)
-                with self._routing.timeouts.attempt((request.topic, request.partition), ATTEMPT_MS) as attempt:
-                    response = await ask(link, forwarded, attempt.timeout_ms)
-                if response.too_large_bytes:
-                    raise TooLargeError(response.too_large_bytes)
-                return response.read
+                link = self._routing.to_leader(topic, number)
+                with self._routing.timeouts.attempt((topic, number), ATTEMPT_MS) as attempt:
+                    return await ask(link, request, attempt.timeout_ms)
             except KafkaError as error:
                 await retries.pause_or_raise(error)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import TYPE_CHECKING, Final, Protocol
 
 from ...cluster.clock import Clock
@@ -390,8 +390,13 @@ class LeaderReplica:
 
     @property
     def low_watermark(self) -> Offset:
-        """The lowest log start offset of all replicas on active brokers, or -1 until each of them has reported it."""
-        active = self._host.active_brokers
+        """The lowest log start offset of all replicas on active brokers, or -1 until each of them has reported it.
+
+        In an inbox or a ladder, the replicas count that can be elected, so that one which lags does not stop delays.
+        """
+        active: Container[BrokerId] = self._host.active_brokers
+        if self._log.config.writes_log_start and not self.state.under_min_isr:
+            active = self.state.isr.maximal
         starts = (
             self.follower_log_starts.get(broker_id, UNKNOWN_OFFSET)
             for broker_id in self.state.followers

@@ -179,6 +179,11 @@ class Partitions:
         log_dirs.on_failure.append(self._log_dir_failed)
         log_dirs.mover.is_being_repaired = self._is_being_repaired
 
+    @property
+    def image(self) -> MetadataImage:
+        """The newest metadata that any replica has applied."""
+        return self._image
+
     # --- start and stop --------------------------------------------------------------------------------------
 
     async def start(self) -> None:

@@ -10,6 +10,7 @@ from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, 
 from ...cluster.topic_config import is_internal_topic, missing_topic_error
 from ...proto import broker_pb2, metadata_pb2
 from ...proto.controller_pb2 import BrokerDisk
+from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_LISTENER, NODES_LISTENER, NONE_ID, BrokerId
 
@@ -59,6 +60,7 @@ def describe_topic(image: MetadataImage, topic: TopicImage) -> broker_pb2.TopicD
         topic_id=topic.topic_id.bytes,
         partitions=[describe_partition(image, partition) for partition in topic.partitions],
         is_internal=is_internal_topic(topic.name),
+        delays_for=image.topic_overrides(topic.name).get(BINDING, ""),
     )
 
 

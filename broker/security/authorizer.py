@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ...cluster.clock import Clock
+from ...cluster.delay_topics import target_of
 from ...cluster.image import MetadataImage
 from ...cluster.security.access_rules import AccessRules
 from ...cluster.security.acls import CLUSTER_NAME, Operation, ResourceType
@@ -74,6 +75,14 @@ class Authorizer:
         rules = self._current_rules()
         if rules is None or (client.is_local_operator and operation is Operation.DESCRIBE):
             return True  # whoever runs the nodes sees what is wrong with them: `klamm status`
+        if resource_type is ResourceType.TOPIC and (target := target_of(self._image(), name)) is not None:
+            # Write on a topic covers its delayed records, and nothing else does.
+            if operation is Operation.WRITE:
+                name = target
+            elif operation is Operation.DESCRIBE and self.allows(
+                client, operation, resource_type, target, audited=False
+            ):
+                return True
         question = Question(client.principal, client.host, operation, resource_type, name)
         allowed = self._known.get(question)
         if allowed is None:

@@ -32,9 +32,9 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicIdPartition
-from ...proto.records.codec import build_batch, compression_number, new_builder
+from ...proto.records.codec import build_batch, new_builder
 from ...proto.records_pb2 import ReadRequest, Record
-from ..replication.batches.batch_preparation import in_thread
+from ..peers.appends import compressed_to_fit
 from ..security.identity import ClientIdentity
 from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
@@ -163,7 +163,9 @@ class DeadLetterWriter:
         self._refused_by = config
         start_offset = max(self._partition.log.log_start_offset, core.start_offset)
         self._too_large = {
-            offset: size for offset, size in self._too_large.items() if offset >= start_offset and size > _limit(config)
+            offset: size
+            for offset, size in self._too_large.items()
+            if offset >= start_offset and size > config.batch_bytes_max
         }
 
     # --- letters ---------------------------------------------------------------------------------------------
@@ -206,7 +208,7 @@ class DeadLetterWriter:
 
     async def _write_batches(self, core: SharePartition, topic: TopicImage, config: TopicConfig) -> None:
         target = TopicIdPartition(topic.topic_id, self._origin.partition % len(topic.partitions))
-        bytes_max = _limit(config)
+        bytes_max = config.batch_bytes_max
         builder, now_ms = new_builder(min(bytes_max, _BATCH_BYTES)), self._clock.wall_ms()
         offsets: list[int] = []
         async with aclosing(self._letters(core)) as letters:
@@ -222,10 +224,7 @@ class DeadLetterWriter:
     async def _append(
         self, core: SharePartition, target: TopicIdPartition, builder: Any, offsets: list[int], bytes_max: int
     ) -> None:
-        if builder.size() <= bytes_max:
-            batch = build_batch(builder, 0)
-        else:  # one large copy: its source may have fitted the same limit only because it was compressed
-            batch = await in_thread(lambda: build_batch(builder, compression_number("gzip")))
+        batch = await compressed_to_fit(build_batch(builder, 0), bytes_max)
         try:
             await self._forwarder.append(target, batch, self._timeout_ms)
         except (MessageSizeTooLargeError, RecordListTooLargeError):
@@ -247,8 +246,3 @@ class DeadLetterWriter:
         if problem:
             logger.warning("dead_letters_wait group=%r partition=%s-%d reason=%s", group_id, topic, number, problem)
         self._on_problem(self._partition)
-
-
-def _limit(config: TopicConfig) -> int:
-    """The size of the largest batch that the topic takes."""
-    return min(config.max_message_bytes, config.segment_bytes)

@@ -153,7 +153,8 @@ class AsyncAdmin(
                 raise error_for(code, f"topic {topic.name!r}: {code.message}")
             partitions = sorted(topic.partitions, key=lambda entry: entry.partition)
             infos = tuple(partition_info(topic.name, entry) for entry in partitions)
-            described.append(TopicInfo(topic.name, UUID(bytes=topic.topic_id), topic.is_internal, infos))
+            delays_for = UUID(topic.delays_for) if topic.delays_for else None
+            described.append(TopicInfo(topic.name, UUID(bytes=topic.topic_id), topic.is_internal, infos, delays_for))
         return described
 
     async def describe_cluster(self, *, broker_id: int | None = None) -> ClusterInfo:
@@ -500,6 +501,7 @@ class Admin:
         self._thread = loop_thread()
 
     create_topics = _blocking(AsyncAdmin.create_topics)
+    ensure_delays = _blocking(AsyncAdmin.ensure_delays)
     delete_topics = _blocking(AsyncAdmin.delete_topics)
     delete_records = _blocking(AsyncAdmin.delete_records)
     create_partitions = _blocking(AsyncAdmin.create_partitions)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -19,8 +19,8 @@ from ...proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
-from ..structs import ConfigEntry, ConfigResource, ConfigResourceType, CreatedTopic, NewTopic, TopicInfo
-from .share_groups import AsyncShareGroupAdmin
+from ..structs import ConfigResource, ConfigResourceType, NewTopic
+from .delay_setup import AsyncDelayAdmin
 
 logger = logging.getLogger(__name__)
 
@@ -51,14 +51,8 @@ _HEADERS_BYTES: Final = 16 * 1024
 """Room for the headers that a dead letter has beyond those of its record."""
 
 
-class AsyncQueueAdmin(AsyncShareGroupAdmin):
-    """A part of `AsyncAdmin`, which has the methods that are only declared here."""
-
-    create_topics: Callable[..., Awaitable[list[CreatedTopic]]]
-    delete_topics: Callable[..., Awaitable[None]]
-    describe_topics: Callable[..., Awaitable[list[TopicInfo]]]
-    describe_configs: Callable[..., Awaitable[dict[ConfigResource, list[ConfigEntry]]]]
-    alter_configs: Callable[..., Awaitable[None]]
+class AsyncQueueAdmin(AsyncDelayAdmin):
+    """A part of `AsyncAdmin`."""
 
     async def ensure_queue(
         self,
@@ -71,6 +65,7 @@ class AsyncQueueAdmin(AsyncShareGroupAdmin):
         max_backoff_ms: int | None = None,
         lock_ms: int | None = None,
         dead_letter_topic: str | None = None,
+        delays: bool = True,
         settings: Mapping[str, str] | None = None,
     ) -> None:
         """Creates whatever a job queue lacks: its topics, a dead-letter topic, and the share group `name`.
@@ -85,6 +80,7 @@ class AsyncQueueAdmin(AsyncShareGroupAdmin):
         :param max_backoff_ms: the longest pause, up to 7 days. Default: 1 h
         :param lock_ms: how long a worker may hold a job without renewing it, 5 s to 12 h. Default: 30 s
         :param dead_letter_topic: "" for none. Default: "dlq." and `name`
+        :param delays: whether to set the topics up for delayed jobs (`ensure_delays`)
         :param settings: any other settings of the group
         :raises InvalidConfigurationError: a value is not allowed
         :raises GroupIdNotFoundError: the group is of another type
@@ -98,7 +94,7 @@ class AsyncQueueAdmin(AsyncShareGroupAdmin):
         deadline_ms = clock.monotonic_ms() + self._config.request_timeout_ms
         while True:
             try:
-                return await _ensure(self, name, names, -1 if partitions is None else partitions, given)
+                return await _ensure(self, name, names, -1 if partitions is None else partitions, given, delays)
             except UnknownTopicOrPartitionError:  # a broker has not heard of a new topic yet
                 if clock.monotonic_ms() > deadline_ms:
                     raise
@@ -108,7 +104,9 @@ class AsyncQueueAdmin(AsyncShareGroupAdmin):
                 raise type(error)(f"{error}. {advice}") from None
 
 
-async def _ensure(admin: AsyncQueueAdmin, name: str, topics: list[str], partitions: int, given: dict[str, str]) -> None:
+async def _ensure(
+    admin: AsyncQueueAdmin, name: str, topics: list[str], partitions: int, given: dict[str, str], delays: bool
+) -> None:
     group = ConfigResource(ConfigResourceType.GROUP, name)
     try:
         entries = (await admin.describe_configs([group]))[group]
@@ -147,6 +145,11 @@ async def _ensure(admin: AsyncQueueAdmin, name: str, topics: list[str], partitio
         raise
     if new := [(topic, 0) for topic in topics if topic not in begun]:
         await admin._alter_share_offsets(name, dict.fromkeys(new))
+    for topic in topics if delays else ():
+        try:
+            await admin.ensure_delays(topic)
+        except TopicAuthorizationFailedError:  # the queue works without, and a send with a delay says what to do
+            logger.warning("delays_not_set_up topic=%r: the user may not create its inbox and its ladder", topic)
 
 
 async def _topics_of(admin: AsyncQueueAdmin, name: str) -> set[str]:

@@ -162,9 +162,9 @@ def _topic(description: TopicDescription, end_offset: int, known: _Topic | None)
                 info = before  # a leader hint was faster than the metadata of this broker
         partitions.append(info)
     leaders = tuple(None if entry.leader is None else Leader(entry.leader, entry.leader_epoch) for entry in partitions)
-    return _Topic(
-        TopicInfo(name, topic_id, description.is_internal, tuple(partitions)), leaders, end_offset, serialized
-    )
+    delays_for = UUID(description.delays_for) if description.delays_for else None
+    topic = TopicInfo(name, topic_id, description.is_internal, tuple(partitions), delays_for)
+    return _Topic(topic, leaders, end_offset, serialized)
 
 
 def partition_info(topic: str, partition: PartitionDescription) -> PartitionInfo:

@@ -10,8 +10,10 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from ...proto.command_pb2 import Command
+from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
+from ..delay_topics import target_name
 from ..image import MetadataImage
 from ..topic_config import is_internal_topic
 from .acls import CLUSTER_NAME, Operation, ResourceType
@@ -80,6 +82,8 @@ def _rights(command: Command, kind: str, image: MetadataImage) -> Iterator[_Righ
     if kind == "create_topics":
         for created in command.create_topics.topics:
             yield _Right(Operation.CREATE, topic, created.name)
+            if created.configs.get(BINDING):
+                yield _Right(Operation.WRITE, topic, target_name(created.name))
             if is_internal_topic(created.name) and created.name not in image.topics:
                 # Its settings decide whether the offsets and transactions of all users last.
                 yield _Right(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)

@@ -6,7 +6,9 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from ...proto.command_pb2 import ALTER_CONFIG_DELETE, AlterConfigsResource, Command
+from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
+from ..delay_topics import target_name
 from ..dynamic_keys import is_of_security
 from ..group_settings import DEAD_LETTER_TOPIC
 from ..image import MetadataImage
@@ -60,6 +62,9 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
             yield FurtherRight(*on_cluster, "To change settings of TLS or SASL, you need Alter on the cluster")
     elif kind == CONFIG_RESOURCE_BROKER_LOGGER and audit_trail.logger.name in names:
         yield FurtherRight(*on_cluster, "To change the level of the audit trail, you need Alter on the cluster")
+    elif kind == CONFIG_RESOURCE_TOPIC and any(each.name == BINDING and each.value for each in resource.configs):
+        refusal = f"To set {BINDING}, you need Write on the topic that gets the records"
+        yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, target_name(resource.resource_name), refusal)
     elif kind == CONFIG_RESOURCE_GROUP:
         for config in resource.configs:
             if config.name == DEAD_LETTER_TOPIC and config.operation != ALTER_CONFIG_DELETE and config.value.strip():

@@ -174,6 +174,13 @@ _STORIES: Final = {
         "waiting",
         "{who} has no pending dead letters",
     ),
+    "delayed_records_wait": _Story(
+        "bad",
+        "{who} cannot deliver delayed records",
+        "They are kept until their topic takes them.",
+        "waiting",
+        "{who} delivers delayed records again",
+    ),
     "access_closed": _Story(
         "info",
         "clients are denied until the ACLs are checked",

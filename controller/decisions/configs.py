@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from ...cluster.config_key import ConfigKey
+from ...cluster.delay_topics import binding_error, target_of
 from ...cluster.dynamic_keys import DYNAMIC_KEYS_MAX, STORE_KEYS, dynamic_key, is_dynamic, scope_error, split_key
 from ...cluster.group_settings import AUTHOR_KEYS, GROUP_CONFIG_KEYS, GROUPS_WITH_SETTINGS_MAX, Author
 from ...cluster.image import MetadataImage, TopicImage
@@ -35,6 +36,7 @@ from ...cluster.topic_config import (
 )
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
+from ...proto.delays import INBOX_SUFFIX, SIZE_LIMITS
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
@@ -148,7 +150,8 @@ def _changes(
         if name in wanted:
             wanted[author_key] = author.encode() if wanted[name] and author.principal else None
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:
-        problem = conflict({name: value for name, value in {**stored, **wanted}.items() if value is not None})
+        after = {name: value for name, value in {**stored, **wanted}.items() if value is not None}
+        problem = conflict(after) or binding_error(resource.resource_name, stored, after)
         if problem is not None:
             return ItemError(ErrorCode.INVALID_CONFIG, problem)
     elif len(stored.keys() | wanted.keys()) > DYNAMIC_KEYS_MAX and any(
@@ -157,12 +160,17 @@ def _changes(
         return ItemError(ErrorCode.POLICY_VIOLATION, f"a resource may have at most {DYNAMIC_KEYS_MAX} settings")
     # After a recovery, the record of an unchanged value tells that somebody has confirmed it.
     is_unset = resource.resource_type == CONFIG_RESOURCE_TOPIC and resource.resource_name in image.recovery.unset_topics
-    return [
+    records = [
         config_record(*key, name, value)
         for name, value in sorted(wanted.items())
         # Setting a key store again makes the broker read its file again (KIP-226).
         if is_unset or stored.get(name) != value or (value is not None and split_key(name)[1] in STORE_KEYS)
     ]
+    inbox = resource.resource_name + INBOX_SUFFIX
+    if resource.resource_type == CONFIG_RESOURCE_TOPIC and target_of(image, inbox) is not None:
+        changed = [name for name in SIZE_LIMITS if name in wanted and wanted[name] != stored.get(name)]
+        records += [config_record(CONFIG_RESOURCE_TOPIC, inbox, name, wanted[name]) for name in changed]
+    return records
 
 
 def _within_count(

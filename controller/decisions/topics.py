@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from uuid import uuid5
 
+from ...cluster.delay_topics import binding_error
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.records import CONFIG_RESOURCE_TOPIC, cluster_record, config_record, remove_topic_record, topic_record
 from ...cluster.settings.cluster_wide import DELETE_TOPIC_ENABLE
@@ -146,7 +147,7 @@ class _TopicCreation:
             problem = self._key_check.problem(key, topic.configs[key])
             if problem is not None:
                 return ItemError(ErrorCode.INVALID_CONFIG, problem)
-        problem = conflict(topic.configs)
+        problem = conflict(topic.configs) or binding_error(topic.name, {}, topic.configs)
         return None if problem is None else ItemError(ErrorCode.INVALID_CONFIG, problem)
 
     def _place(self, topic: command_pb2.CreatableTopic) -> list[tuple[BrokerId, ...]] | ItemError:

@@ -12,12 +12,12 @@ TESTS = Path(__file__).parents[1]
 RULES_PAGE = TESTS / "RULES.md"
 LEARNERS_PAGE = TESTS.parent / "docs" / "internals" / "rules.md"
 RULES = [*map(str, range(1, 48)), *(f"T{number}" for number in range(1, 39)), *(f"K{number}" for number in range(1, 8))]
-RULES += [f"S{number}" for number in range(1, 9)]
-"""Those with a T are about transactions, those with a K about the groups of Kafka Streams, and S about share groups."""
+RULES += [f"S{number}" for number in range(1, 9)] + [f"D{number}" for number in range(1, 5)]
+"""T is about transactions, K about the groups of Kafka Streams, S about share groups, and D about delays."""
 
 _TEST = re.compile(r"^ *(?:async )?def (test_\w+)", re.MULTILINE)
 _NUMBERS = re.compile(r"rule_(\d+(?:_(?:and_)?\d+)*)_")
-_LETTERED = re.compile(r"test_([tks]\d+(?:_(?:and_)?[tks]\d+)*)_")
+_LETTERED = re.compile(r"test_([tksd]\d+(?:_(?:and_)?[tksd]\d+)*)_")
 _SECTION = re.compile(r"^### Rule (\w+)\n(.*?)(?=^#|\Z)", re.MULTILINE | re.DOTALL)
 
 

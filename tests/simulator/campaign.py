@@ -19,14 +19,18 @@ from typing import Any, Final, NamedTuple
 from simulator.run import run_plan
 from simulator.schedule import draw_mixed
 from simulator.shrink import kind_of, shrink
-from simulator.worlds import shares, streams_group
+from simulator.worlds import delays, shares, streams_group
 from simulator.worlds.transactions import play
 
 FOLDER: Final = Path(__file__).parents[2] / "build" / "simulator"
 _SEEDS_A_TASK: Final = 5
 _SEEDS_A_WORD: Final = 1_000
 _HISTORIES: Final = 2
-GROUP_WORLDS: Final[dict[str, Callable[[int], Any]]] = {"streams": streams_group.play, "share": shares.play}
+GROUP_WORLDS: Final[dict[str, Callable[[int], Any]]] = {
+    "streams": streams_group.play,
+    "share": shares.play,
+    "delays": delays.play,
+}
 """Each plays a seed, and returns a world with `story`, `fault_count` and `now_ms`. An error has the story as a note."""
 
 Kinds = tuple[str, ...] | None

@@ -64,6 +64,11 @@ class Advances:
     def __bool__(self) -> bool:
         return bool(self._all)
 
+    @property
+    def is_marking(self) -> bool:
+        """True while the latest advance does not know yet which records it ages."""
+        return bool(self._all) and self._all[-1].stored_by_ms is None
+
     def replace(self, advances: Iterable[Advance]) -> None:
         self._all = sorted(advances, key=lambda advance: advance.began_ms)
 

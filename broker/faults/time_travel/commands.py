@@ -27,12 +27,13 @@ from ....faults.messages import ADVANCES_FILE
 from ....transport.cancellation import end_tasks
 from ...config import BrokerConfig
 from ...coordination.shard import ShardState
+from ...delays.movers import Movers
 from ...groups.coordinator import GroupCoordinator
 from ...replication.replica_manager import ReplicaManager
 from ...shares.partition_manager import SharePartitionManager
 from ...transactions.coordinator import TransactionCoordinator
 from ...transactions.metadata import TransactionMetadata
-from .advances import Advance, Advances
+from .advances import Advance, Advances, added_below
 from .clients import Clients
 from .groups import GroupTimeTravel
 from .logs import LogTimeTravel
@@ -60,6 +61,7 @@ class TimeCommands:
         groups: GroupCoordinator,
         transactions: TransactionCoordinator,
         share_manager: SharePartitionManager,
+        movers: Movers,
         is_connected: Callable[[int], bool],
     ) -> None:
         self._agent = agent
@@ -72,6 +74,7 @@ class TimeCommands:
         self._groups = GroupTimeTravel(groups, self._files.advances, self._clients)
         self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config)
         self._shares = ShareTimeTravel(share_manager)
+        self._delays = DelayTimeTravel(movers, self._files.advances)
         self._one_at_a_time = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
         self._is_stopped = False
@@ -117,6 +120,7 @@ class TimeCommands:
             waiting = age_transactions(self._transactions, self._files.advances, arguments.get("dead_producers", ()))
             waiting += await self._groups.end_sessions(dead_members)
             waiting += await self._groups.expire_offsets()
+            waiting += self._delays.apply()
             waiting += await self._logs.apply()
             return self._progress(waiting)
 
@@ -158,6 +162,32 @@ class ShareTimeTravel:
             if led.state.core is not None:
                 led.state.core.age(duration_ms, self._share_manager.context.clock.monotonic_ms())
                 led.changed()
+
+
+class DelayTimeTravel:
+    """Has every aged record of an inbox or a ladder moved at once. Its copy is due that much sooner, and is not aged.
+
+    Nothing moves while an advance marks the logs, or it would miss a record on its way, or age one twice.
+    """
+
+    def __init__(self, movers: Movers, advances: Advances) -> None:
+        self._movers = movers
+        movers.skipped_ms = lambda partition, end_offset: added_below(advances.of_log(str(partition)), end_offset)
+        movers.is_paused = lambda: advances.is_marking
+
+    def apply(self) -> list[str]:
+        """Returns what is not finished. Nobody waits for a mover that is stuck: the status shows it."""
+        movers, waiting = self._movers, []
+        for mover in movers.all:
+            partition = movers.partitions.get(mover.topic, mover.name.partition)
+            start = 0 if partition is None else partition.log.log_start_offset
+            is_aged = partition is not None and start < partition.last_stable_offset
+            is_aged = is_aged and not movers.is_paused() and movers.skipped_ms(mover.name, start + 1) > 0
+            if is_aged:
+                mover.wake()
+            if (is_aged or mover.is_moving) and not mover.is_stuck:
+                waiting.append(f"{mover.topic}-{mover.name.partition}: its delayed records are being moved")
+        return waiting
 
 
 def age_transactions(coordinator: TransactionCoordinator, advances: Advances, dead: Container[str]) -> list[str]:

@@ -310,7 +310,7 @@ class LogLoader:
         if not state.is_start_unexplained:  # a start that moves without deleting a segment may only be checkpointed
             state.explained_to = max(state.explained_to, known)
         # The state file alone hides no record: the deletion that it announces may not have begun.
-        known = max(known, min(marked, segments[0].base_offset) if segments else marked)
+        known = max(known, min(marked, segments[0].base_offset) if segments else marked, state.stored.moved_below)
         if not segments:
             segments.append(self._new_segment(known))
         first, start = segments[0].base_offset, max(known, by_epochs, last_run.deleted_below)

@@ -56,6 +56,8 @@ def prepare_in_line(
     reads_again = not check.in_order or may_be_invalid(check, end - position, header, config, wall_ms)
     if reads_again and header.record_count > IN_LINE_RECORDS_MAX:
         return None
+    if config.delay_topic_id and end - position > IN_LINE_BYTES_MAX:  # each header is read
+        return None
     if reads_again or recompresses:
         return correct(records, header, config, wall_ms, bytes(plain[position:end]), check)
     records, header = with_times(records, header, config, check)

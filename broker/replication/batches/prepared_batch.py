@@ -58,6 +58,7 @@ def _relevant(config: TopicConfig) -> tuple[object, ...]:
     return (
         config.compacted,
         config.compression_type,
+        config.delay_topic_id,
         config.max_decompressed_message_bytes,
         config.message_timestamp_type,
         config.message_timestamp_before_max_ms,
@@ -71,14 +72,14 @@ def needs_preparation(header: RecordBatchHeader, config: TopicConfig) -> bool:
         return True
     if config.max_decompressed_message_bytes < NO_DECOMPRESSED_LIMIT and header.compression:
         return True
-    return config.compacted or needs_recompression(header, config.compression_type)
+    return config.compacted or bool(config.delay_topic_id) or needs_recompression(header, config.compression_type)
 
 
 def may_be_invalid(
     check: RecordCheck, size_bytes: int, header: RecordBatchHeader, config: TopicConfig, wall_ms: int
 ) -> bool:
     """True if some of the records, which have this size uncompressed, may be invalid. `find_errors` finds out."""
-    if size_bytes > config.max_decompressed_message_bytes and header.compression:
+    if config.delay_topic_id or (size_bytes > config.max_decompressed_message_bytes and header.compression):
         return True
     if header.attributes & DELETE_HORIZON_FLAG or (config.compacted and not check.all_have_keys):
         return True

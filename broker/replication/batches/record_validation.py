@@ -10,16 +10,21 @@ from collections.abc import Iterator
 from typing import Final
 
 from ....cluster.topic_config import TopicConfig
+from ....proto.delays import DELAY_MS_MAX, DELIVER_AFTER, find_deliver_after
 from ....proto.errors import InvalidRecordError, InvalidTimestampError, MessageSizeTooLargeError
 from ....proto.records.batch import DELETE_HORIZON_FLAG, LOG_APPEND_TIME_FLAG, RecordBatchHeader
 from ....proto.records.scan import read_varint, scan_records, timestamp_delta_at
-from .prepared_batch import TIMESTAMP_MAX
+from .prepared_batch import IN_LINE_BYTES_MAX, TIMESTAMP_MAX
 
 NO_KEY: Final = "Compacted topic cannot accept message without key."
 APPEND_TIME: Final = "Producer should not set timestamp type to LogAppendTime."
+NO_DUE_TIME: Final = (
+    f"A delayed record needs the header {DELIVER_AFTER}: milliseconds since 1970, as digits, at most 366 days from now."
+)
 STEP_RECORDS: Final = 1_000
 """Reading this many records one by one takes a millisecond or two."""
 _ERRORS_MAX: Final = 10_000
+_CLOCK_TOLERANCE_MS: Final = 1_000
 
 RecordErrors = tuple[tuple[int, str], ...]
 """The index and the reason for each of the first ten thousand invalid records."""
@@ -57,13 +62,16 @@ def find_errors(records: bytes, header: RecordBatchHeader, config: TopicConfig, 
     sets_append_time = config.log_append_time and bool(header.attributes & LOG_APPEND_TIME_FLAG)
     oldest_ms = wall_ms - config.message_timestamp_before_max_ms
     newest_ms = min(wall_ms + config.message_timestamp_after_max_ms, TIMESTAMP_MAX)
+    latest_due_ms = wall_ms + DELAY_MS_MAX + _CLOCK_TOLERANCE_MS
     size_max = config.max_decompressed_message_bytes if header.compression else len(records)
     errors: list[tuple[int, str]] = []
-    count = wrong_times = 0
+    count = wrong_times = paused_at = 0
     for index, (start, end, _, key, _) in enumerate(scan_records(records, header.record_count)):
         reason = ""
         if needs_key and key is None:
             reason = NO_KEY
+        elif config.delay_topic_id and not 0 <= int(find_deliver_after(records, start)[2] or -1) <= latest_due_ms:
+            reason = NO_DUE_TIME
         elif end - start > size_max and (size := read_varint(records, start)[0]) > size_max:
             reason = f"The record has {size} bytes, and max.decompressed.message.bytes is {size_max}."
         elif keeps_time:
@@ -78,7 +86,8 @@ def find_errors(records: bytes, header: RecordBatchHeader, config: TopicConfig, 
             count += 1
             if len(errors) < _ERRORS_MAX:
                 errors.append((index, reason))
-        if index % STEP_RECORDS == STEP_RECORDS - 1:
+        if index % STEP_RECORDS == STEP_RECORDS - 1 or (config.delay_topic_id and end > paused_at + IN_LINE_BYTES_MAX):
+            paused_at = end
             yield
     if errors:
         first, reason = errors[0]

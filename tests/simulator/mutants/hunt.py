@@ -73,10 +73,11 @@ def _play(seed: int) -> BaseException | None:
     return None
 
 
-def _share(seed: int) -> BaseException | None:
+def _share(seed: int, world: str = "share") -> BaseException | None:
     """Several short histories of a share group."""
-    from simulator.worlds.shares import play
+    from simulator.campaign import GROUP_WORLDS
 
+    play = GROUP_WORLDS[world]
     for history in range(seed * _HISTORIES, (seed + 1) * _HISTORIES):
         try:
             play(history)
@@ -139,6 +140,7 @@ def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] 
     try:
         with mutant.planted() if is_planted else nullcontext():
             worlds = {"transactions": _play, "shares": _share, "streams": _stream}
+            worlds["delays"] = lambda seed: _share(seed, "delays")
             worlds |= {"quorum": _change_quorum, "recovery": _recover, "power": _cut_power}
             error = _run(seed, mutant) if mutant.world == "cluster" else worlds[mutant.world](seed)
     except Endless:

@@ -10,6 +10,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from harness.virtual_loop import VirtualClock
+from klamm.broker.delays.movers import Movers
 from klamm.broker.groups.coordinator import GroupCoordinator
 from klamm.broker.groups.share.state_service import StateService
 from klamm.broker.membership.producer_ids import ProducerIds
@@ -23,6 +25,7 @@ from klamm.broker.shares.coordinator_store import CoordinatorStore
 from klamm.broker.shares.leader_answers import LeaderAnswers
 from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.state_requests import ask_over
+from klamm.cluster.confirmed_clock import ConfirmedClock
 from klamm.cluster.group_settings import GroupSettings
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.security.authorization import Authorization
@@ -64,6 +67,7 @@ class ShareBroker(TransactionBroker):
 
     world: ShareWorld
     forwarder: Forwarder
+    movers: Movers
     share_manager: SharePartitionManager
     _settings: tuple[GroupSettings, GroupSettings] | None = None
 
@@ -79,6 +83,9 @@ class ShareBroker(TransactionBroker):
             return own if broker_id == self.broker_id else SimulatedLink(self, broker_id)
 
         links.to = link_to  # type: ignore[method-assign]
+        clock = ConfirmedClock(self.clock)
+        clock._confirm(VirtualClock(self.world.loop).wall_offset_ms)  # the majority has the true time
+        self.movers = Movers(manager, self.forwarder, clock, self.world.fatal)
         groups = super().new_groups(manager, ask_broker=partial(ask_over, links))
         store = CoordinatorStore(groups.coordinator_of, partial(ask_over, links), groups.write_share_state, self.clock)
         share_context = ShareContext(
@@ -112,7 +119,9 @@ class ShareBroker(TransactionBroker):
     async def apply(self, manager: ReplicaManager, old: MetadataImage, new: MetadataImage) -> None:
         await super().apply(manager, old, new)
         self.share_manager.metadata_applied(new)
+        self.movers.metadata_applied(new)
 
     async def _shut_down_parts(self) -> None:
+        await self.movers.stop(finishes_steps=False)
         await self.share_manager.shutdown()
         await super()._shut_down_parts()

@@ -55,6 +55,7 @@ class ShareWorld(TransactionWorld):
     brokers: dict[BrokerId, ShareBroker]  # type: ignore[assignment]
     moved_topics = (JOBS, JOBS, JOBS, OFFSETS_TOPIC, OFFSETS_TOPIC, DEAD_LETTERS)
     strikes = STRIKES
+    faults: tuple[str, ...] = FAULTS
 
     def __init__(self, loop: VirtualLoop, random: Random) -> None:
         super().__init__(loop, random)
@@ -162,7 +163,7 @@ class ShareWorld(TransactionWorld):
         await self.start()
         self._configure_group()
         self._create_topics()
-        self._faults = sorted((random.randrange(appends), random.choice(FAULTS)) for _ in range(faults))
+        self._faults = sorted((random.randrange(appends), random.choice(self.faults)) for _ in range(faults))
         self._tasks.append(asyncio.create_task(self._produce()))
         await asyncio.sleep(random.choice((0.0, 0.1)))
         while self.is_resetting:  # a reset needs an empty group, and stops only the members that it finds at its start

@@ -1,0 +1,84 @@
+"""Decides where the records of an inbox or a ladder go next. Pure.
+
+Each partition of a ladder is a level, in which all records wait equally long. So only the first one needs a timer.
+After its wait, a record goes to the longest level that fits the time left, or to its topic if it is due. Only its own
+header decides whether it is due, so a wait that ends too soon costs one more copy and nothing else.
+
+A record is handled as its *body*: the encoded key, value and headers. They are copied without being decoded.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from ...proto.delays import DELIVER_AFTER, LEVELS, find_deliver_after
+from ...proto.records.batch import MAGIC_V2, RecordBatchHeader, signed_batch
+from ...proto.records.key_hash import partition_for_key
+from ...proto.records.scan import write_varint
+
+WAITS_MS: Final = tuple(1_000 * 4**level for level in range(LEVELS))
+STEP_BYTES: Final = 256 * 1024
+"""A step ends with the record that reaches this size."""
+_HASHED_BYTES_MAX: Final = 64 * 1024
+"""Hashing a longer key would block the event loop."""
+
+
+def level_for(left_ms: int, level_count: int = LEVELS) -> int:
+    """The longest level that fits the time left, and at least the first."""
+    return max(0, min(bisect_right(WAITS_MS, left_ms), level_count) - 1)
+
+
+def wait_left_ms(level: int, appended_ms: int, now_ms: int) -> int:
+    """How long a batch has yet to wait. One that was stamped by a faster clock does not wait: it would block others."""
+    return max(0, appended_ms + WAITS_MS[min(level, LEVELS - 1)] - now_ms) if appended_ms <= now_ms else 0
+
+
+class Step:
+    """The records that are moved together, by their destinations."""
+
+    def __init__(self, now_ms: int, level_count: int, partition_count: int, keyless_partition: int) -> None:
+        """`now_ms` must not be later than the true time."""
+        self._now_ms = now_ms
+        self._level_count = level_count
+        self._partition_count = partition_count
+        self._keyless_partition = keyless_partition % partition_count
+        self.due: Final[defaultdict[int, list[bytes]]] = defaultdict(list)  # by partition of the topic
+        self.waiting: Final[defaultdict[int, list[bytes]]] = defaultdict(list)  # by level
+        self.size_bytes = 0
+
+    def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int) -> None:
+        """Adds a record that `scan_records` has found. `skipped_ms` is the time that a test has skipped for it."""
+        key_at, digits_at, digits = find_deliver_after(records, start)
+        body, due_ms = records[key_at:end], max(0, int(digits or 0) - skipped_ms)
+        if skipped_ms and digits:
+            body = records[key_at:digits_at] + b"%0*d" % (len(digits), due_ms) + records[digits_at + len(digits) : end]
+        self.size_bytes += end - start
+        if due_ms > self._now_ms:
+            self.waiting[level_for(due_ms - self._now_ms, self._level_count)].append(body)
+        elif key is None:
+            self.due[self._keyless_partition].append(body)
+        else:
+            self.due[partition_for_key(key[:_HASHED_BYTES_MAX], self._partition_count)].append(body)
+
+
+def body_of(due_ms: int, key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]]) -> bytes:
+    """Encodes a record that is due at this time, whatever its headers have said before."""
+    kept = [*(each for each in headers if each[0] != DELIVER_AFTER), (DELIVER_AFTER, b"%d" % due_ms)]
+    encoded = b"".join(_sized(name.encode()) + _sized(content) for name, content in kept)
+    return _sized(key) + _sized(value) + write_varint(len(kept)) + encoded
+
+
+def batch_of(bodies: Sequence[bytes], now_ms: int) -> bytes:
+    """An uncompressed batch without a producer, whose records all have this timestamp."""
+    records = b"".join(_sized(b"\0\0" + write_varint(delta) + body) for delta, body in enumerate(bodies))
+    count = len(bodies)
+    return signed_batch(
+        RecordBatchHeader(0, 0, -1, MAGIC_V2, 0, 0, count - 1, now_ms, now_ms, -1, -1, -1, count), records
+    )
+
+
+def _sized(data: bytes | None) -> bytes:
+    return write_varint(-1) if data is None else write_varint(len(data)) + data

@@ -1,0 +1,246 @@
+"""Moves the records of one partition of an inbox or a ladder, at its leader (rules D1 to D4).
+
+A step reads committed records that have waited, appends them where `ladder.py` says, and then deletes them here. So the
+log start is the only state. In these topics it survives a kill, and a step ends only when all in-sync replicas have it.
+
+A step goes on if the leadership moves: its deletion is sent to the new leader, which waits a moment before it begins.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from ...cluster.clock import Clock
+from ...cluster.confirmed_clock import earliest_wall_ms
+from ...cluster.delay_topics import Route, route_of, target_name
+from ...cluster.image import MetadataImage, TopicImage
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.delays import LADDER_SUFFIX
+from ...proto.errors import ErrorCode, KafkaError, MessageSizeTooLargeError, error_for
+from ...proto.forwarding_pb2 import ForwardedMove, ForwardedPartition, ForwardedRequest
+from ...proto.identifiers import TopicIdPartition
+from ...proto.problems_pb2 import ProblemKind
+from ...proto.records.aborted_batches import AbortedBatches
+from ...proto.records.batch import RecordBatchHeader, batches
+from ...proto.records.scan import scan_records
+from ..peers.appends import compressed_to_fit
+from ..peers.decoding import uncompressed_records
+from ..peers.forwarder import Forwarder
+from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch
+from ..replication.purgatory import WaitingFetch
+from ..replication.replica_manager import ReplicaManager
+from .ladder import STEP_BYTES, Step, batch_of, level_for, wait_left_ms
+
+logger = logging.getLogger(__name__)
+
+HAND_OVER_MS: Final = 2_000
+"""How long a new leader leaves to the last step of its predecessor."""
+PAUSE_MS: Final = 200
+"""The time between two steps that are not full, so that records which trickle in are moved together."""
+RETRY_MS: Final = 1_000
+REFUSED_WAIT_MS: Final = 16_000
+"""A record that its topic refuses goes back to the ladder for this time, so that it does not block the others."""
+_SLEEP_MS_MAX: Final = 60_000
+"""Timers do not follow the wall clock, and stand still while a machine is suspended."""
+_TIMEOUT_MS: Final = 10_000
+_REFUSALS: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD)
+
+
+class MoverHost:
+    """What the movers of one broker share."""
+
+    def __init__(self, replicas: ReplicaManager, forwarder: Forwarder, clock: Clock) -> None:
+        self.partitions: Final = replicas.partitions
+        self.reader: Final = replicas.reader
+        self.forwarder: Final = forwarder
+        self.image: Final = forwarder.image
+        self.clock: Final = clock
+        # A test cluster replaces these two. The first gives the time that was skipped for the records below an offset.
+        self.skipped_ms: Callable[[TopicIdPartition, int], int] = lambda _partition, _end_offset: 0
+        self.is_paused: Callable[[], bool] = lambda: False
+
+
+class Mover:
+    """`run` returns once `is_wanted` is false and the current step has ended."""
+
+    def __init__(self, host: MoverHost, topic: str, name: TopicIdPartition) -> None:
+        self._host = host
+        self._clock = host.clock
+        self._timeout_ms = int(_TIMEOUT_MS * host.partitions.timeout_factor)
+        self._woken = asyncio.Event()
+        self._watch: WaitingFetch | None = None
+        self._step_count = 0
+        self._refusal, self._refusal_ends_ms = "", 0
+        self.topic: Final = topic
+        self.name: Final = name
+        self.is_wanted = False
+        self.is_moving = False
+        self.begins_ms = 0  # by the monotonic clock
+        self.problem = ""
+
+    @property
+    def is_stuck(self) -> bool:
+        """True if nothing moves, and not only some records are refused."""
+        return self.problem not in ("", self._refusal)
+
+    def wake(self, _: object = None) -> None:
+        self._woken.set()
+
+    async def run(self) -> None:
+        try:
+            while self.is_wanted:
+                self._woken.clear()
+                self.is_moving = True
+                try:
+                    wait_ms = await self._move()
+                    self._show(self._refusal if self._clock.monotonic_ms() < self._refusal_ends_ms else "")
+                except KafkaError as error:
+                    wait_ms = RETRY_MS
+                    self._show(str(error))
+                self.is_moving = False
+                if self.problem and wait_ms != 0:
+                    wait_ms = min(wait_ms or RETRY_MS, RETRY_MS)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(None if wait_ms is None else wait_ms / 1000):
+                        await self._woken.wait()
+        finally:
+            self._show("")
+
+    async def _move(self) -> int | None:
+        """Moves what one read finds. Returns the time until the next one, or None if the log will wake the mover."""
+        found = self._host.partitions.leading(self.topic, self.name.topic_id, self.name.partition, None)
+        if isinstance(found, ErrorCode):
+            return RETRY_MS  # the leadership is moving, or the log has failed and has reported that
+        partition, leader = found
+        offset = partition.log.log_start_offset
+        if offset >= partition.last_stable_offset:
+            if self._watch is None or self._watch.done:
+                self._watch = WaitingFetch(1, self.wake)
+                self._watch.wait_on(leader.stable_fetches)
+            return None
+        route = route_of(self._host.image(), self.topic)
+        if self._host.is_paused() or self._clock.monotonic_ms() < self.begins_ms:
+            return PAUSE_MS
+        wanted = PartitionFetch(self.topic, self.name.topic_id, self.name.partition, None, offset, STEP_BYTES)
+        (outcome,) = self._host.reader.read(Fetch((wanted,), 0, 0, STEP_BYTES, read_committed=True))
+        if outcome.error:
+            raise error_for(outcome.error, outcome.message)
+        return await self._move_batches(route, outcome, offset)
+
+    async def _move_batches(self, route: Route, outcome: FetchOutcome, first_offset: int) -> int:
+        data, is_level = bytes(outcome.records), self.topic.endswith(LADDER_SUFFIX)
+        aborted = AbortedBatches((each.first_offset, each.producer_id) for each in outcome.aborted_transactions or ())
+        step, time_slice, wait_ms = self._new_step(), TimeSlice(), 0
+        last: RecordBatchHeader | None = None
+        for position, header in batches(data):
+            skipped_ms = self._host.skipped_ms(self.name, header.next_offset)
+            if is_level and not skipped_ms:
+                wait_ms = wait_left_ms(self.name.partition, header.max_timestamp, self._clock.wall_ms())
+                if wait_ms:
+                    break
+            last = header
+            if aborted.include(data, position, header) or header.is_control:
+                continue
+            records = await uncompressed_records(data[position : position + header.size_bytes], header)
+            for start, end, delta, key, _ in scan_records(records, header.record_count):
+                if header.base_offset + delta >= first_offset:
+                    step.add(records, start, end, key, skipped_ms)
+                if step.size_bytes >= STEP_BYTES:  # compressed batches may be far larger than a step
+                    await self._finish(route, step, header.base_offset + delta + 1, header)
+                    if not self.is_wanted or self._host.is_paused():
+                        return 0
+                    step = self._new_step()
+                await time_slice.pause()
+        if last is not None:
+            await self._finish(route, step, last.next_offset, last)
+        return 0 if outcome.stops_short and not wait_ms else min(max(wait_ms, PAUSE_MS), _SLEEP_MS_MAX)
+
+    def _new_step(self) -> Step:
+        image = self._host.image()
+        target, ladder = (len(image.topics[image.topic_names[each]].partitions) for each in route_of(image, self.topic))
+        return Step(earliest_wall_ms(self._clock), ladder, target, self._step_count)
+
+    async def _finish(self, route: Route, step: Step, end_offset: int, last: RecordBatchHeader) -> None:
+        """Appends the step's records, and deletes them here. `last` is the batch in which they end."""
+        self._step_count += bool(step.due)
+        writes = [self._write(route, number, bodies, is_due=True) for number, bodies in step.due.items()]
+        writes += [self._write(route, level, bodies, is_due=False) for level, bodies in step.waiting.items()]
+        for result in await asyncio.gather(*writes, return_exceptions=True):
+            if result is not None:
+                raise result
+        partition = ForwardedPartition(
+            topic=self.topic, topic_id=self.name.topic_id.bytes, partition=self.name.partition
+        )
+        moved = ForwardedMove(partition=partition, end_offset=end_offset, leader_epoch=last.partition_leader_epoch)
+        while True:
+            try:
+                request = ForwardedRequest(moved=moved)
+                await self._host.forwarder.ask_leader(self.topic, self.name.partition, request, self._timeout_ms)
+            except KafkaError as error:
+                await self._pause_or_raise(route, f"Deleting the moved records has failed: {error}")
+            else:
+                return
+
+    async def _write(self, route: Route, number: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
+        """Appends to a partition of the topic, or to a level. It tries for as long as the step makes sense."""
+        while True:
+            try:
+                return await self._append(route, number, bodies, is_due=is_due)
+            except KafkaError as error:
+                if error.error_code in _REFUSALS and len(bodies) > 1:
+                    await self._write(route, number, bodies[: len(bodies) // 2], is_due=is_due)
+                    bodies = bodies[len(bodies) // 2 :]
+                elif error.error_code in _REFUSALS and is_due:
+                    self._refusal = f"The topic refuses some that are due, and they are tried again: {error}"
+                    self._refusal_ends_ms = self._clock.monotonic_ms() + 2 * REFUSED_WAIT_MS
+                    number, is_due = level_for(REFUSED_WAIT_MS), False
+                else:
+                    await self._pause_or_raise(
+                        route, f"Writing to the {'topic' if is_due else 'ladder'} has failed: {error}"
+                    )
+
+    async def _append(self, route: Route, number: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
+        image = self._host.image()
+        topic = image.topic_by_id(route.target if is_due else route.ladder)
+        if topic is None:
+            raise KafkaError("it was deleted")
+        number = _working_partition(image, topic, number) if is_due else min(number, len(topic.partitions) - 1)
+        batch = batch_of(bodies, earliest_wall_ms(self._clock))
+        bytes_max = image.topic_config(target_name(self.topic)).batch_bytes_max
+        if len(batch) > bytes_max and len(bodies) > 1:
+            raise MessageSizeTooLargeError
+        fitted = await compressed_to_fit(batch, bytes_max)
+        await self._host.forwarder.append(TopicIdPartition(topic.topic_id, number), fitted, self._timeout_ms)
+
+    async def _pause_or_raise(self, route: Route, problem: str) -> None:
+        """:raises KafkaError: the step is given up. Whoever leads next repeats it."""
+        self._show(problem)
+        if not self.is_wanted or route_of(self._host.image(), self.topic) != route:
+            raise KafkaError(problem)
+        await asyncio.sleep(RETRY_MS / 1000)
+
+    def _show(self, problem: str) -> None:
+        if problem == self.problem:
+            return
+        self.problem, problems = problem, self._host.partitions.problems
+        if problem:
+            logger.warning("delayed_records_wait partition=%s-%d reason=%s", self.topic, self.name.partition, problem)
+            message = f"Delayed records for {target_name(self.topic)!r} are not delivered. {problem.rstrip('.')}."
+            problems.report(self.topic, self.name.partition, ProblemKind.DELAYED_RECORDS_WAIT, message)
+        else:
+            problems.clear(self.topic, self.name.partition, ProblemKind.DELAYED_RECORDS_WAIT)
+
+
+def _working_partition(image: MetadataImage, topic: TopicImage, wanted: int) -> int:
+    """The wanted partition if it takes records now, or else another one that does."""
+    needed = image.topic_config(topic.name).effective_min_insync_replicas
+    working = [
+        each.partition
+        for each in topic.partitions
+        if each.leader is not None and len(each.isr) >= needed(len(each.replicas) - len(each.adding_replicas))
+    ]
+    return wanted if wanted in working or not working else working[wanted % len(working)]

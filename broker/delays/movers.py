@@ -1,0 +1,129 @@
+"""Keeps a mover for each partition of an inbox or a ladder that this broker leads. It checks no rights."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable
+from typing import Final
+
+from ...cluster.clock import Clock
+from ...cluster.delay_topics import route_of, target_of
+from ...cluster.image import MetadataImage
+from ...proto.delays import LADDER_SUFFIX
+from ...proto.errors import ErrorCode, LeaderNotAvailableError, error_for
+from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
+from ...proto.identifiers import TopicId, TopicIdPartition, TopicPartition
+from ...transport.cancellation import end_tasks
+from ..peers.appends import compressed_to_fit
+from ..peers.forwarder import Forwarder
+from ..replication.record_deletion import RecordDeletion
+from ..replication.replica_manager import ReplicaManager
+from .ladder import batch_of, body_of, level_for
+from .mover import HAND_OVER_MS, Mover, MoverHost
+
+logger = logging.getLogger(__name__)
+
+DelayedRecord = tuple[int, bytes | None, bytes | None, Iterable[tuple[str, bytes | None]]]
+"""When it is due, in ms since 1970, and its key, value and headers."""
+
+_WAIT_MS: Final = 5_000
+"""How long a deletion waits for the followers, and a planned stop for the steps."""
+
+
+class Movers(MoverHost):
+    """One per broker. Call `metadata_applied` for each new image, and `stop` at the end."""
+
+    def __init__(
+        self, replicas: ReplicaManager, forwarder: Forwarder, clock: Clock, on_fatal: Callable[[Exception], None]
+    ) -> None:
+        super().__init__(replicas, forwarder, clock)
+        self._replicas = replicas
+        self._on_fatal = on_fatal
+        self._movers: dict[TopicIdPartition, Mover] = {}
+        self._tasks: dict[Mover, asyncio.Task[None]] = {}
+        self._applied = MetadataImage.empty()
+        self._is_stopped = False
+        forwarder.service.handlers["moved"] = self._delete_moved
+
+    @property
+    def all(self) -> Collection[Mover]:
+        return self._movers.values()
+
+    def metadata_applied(self, image: MetadataImage) -> None:
+        before, self._applied = self._applied, image
+        if self._is_stopped or (image.topics is before.topics and image.configs is before.configs):
+            return
+        led = {
+            each.topic_id_partition: (name, each.leader_epoch > each.first_leader_epoch)
+            for name, topic in image.topics.items()
+            if target_of(image, name) is not None
+            for each in topic.partitions
+            if each.leader == self.partitions.broker_id
+        }
+        for key, (name, has_predecessor) in led.items():
+            mover = self._movers.get(key) or self._start(name, key)
+            if has_predecessor and not mover.is_wanted:
+                mover.begins_ms = self.clock.monotonic_ms() + int(HAND_OVER_MS * self.partitions.timeout_factor)
+        routes_may_differ = image.topic_names is not before.topic_names or image.configs is not before.configs
+        for key, mover in self._movers.items():
+            if routes_may_differ or mover.is_wanted != (key in led):
+                mover.is_wanted = key in led
+                mover.wake()
+
+    def _start(self, topic: str, key: TopicIdPartition) -> Mover:
+        mover = self._movers[key] = Mover(self, topic, key)
+        self._tasks[mover] = asyncio.create_task(self._run(mover), name="mover")
+        return mover
+
+    async def _run(self, mover: Mover) -> None:
+        try:
+            await mover.run()
+        except Exception as error:  # the outermost loop of the task
+            logger.exception("mover_failed partition=%s-%d", mover.topic, mover.name.partition)
+            self._on_fatal(error)
+        finally:
+            del self._movers[mover.name], self._tasks[mover]
+
+    async def stop(self, *, finishes_steps: bool) -> None:
+        """Call it while this broker still leads, because a step that is cut short is repeated."""
+        self._is_stopped = True
+        for mover in self.all:
+            mover.is_wanted = False
+            mover.wake()
+        if finishes_steps and self._tasks:
+            await asyncio.wait(self._tasks.values(), timeout=_WAIT_MS * self.partitions.timeout_factor / 1000)
+        await end_tasks(*self._tasks.values())
+
+    async def schedule(self, topic: str, records: Iterable[DelayedRecord], timeout_ms: int) -> None:
+        """Appends records to the ladder of a topic, in one batch for each level. Returns when all are committed.
+
+        :raises InvalidTopicError: the topic has no working ladder, and nothing was written.
+        :raises KafkaError: see `Forwarder.append`. Some of the records may have been written.
+        """
+        image, now_ms = self.image(), self.clock.wall_ms()
+        ladder = route_of(image, topic + LADDER_SUFFIX).ladder
+        level_count = len(image.topics[topic + LADDER_SUFFIX].partitions)
+        levels = defaultdict(list)
+        for record in records:
+            levels[level_for(record[0] - now_ms, level_count)].append(body_of(*record))
+        for level, bodies in levels.items():
+            batch = await compressed_to_fit(batch_of(bodies, now_ms), image.topic_config(topic).batch_bytes_max)
+            await self.forwarder.append(TopicIdPartition(ladder, level), batch, timeout_ms)
+
+    async def _delete_moved(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
+        """Ends a step of this leader or of an earlier one."""
+        asked, end_offset = request.moved.partition, request.moved.end_offset
+        found = self.partitions.leading(asked.topic, TopicId(bytes=asked.topic_id), asked.partition, None)
+        if isinstance(found, ErrorCode):
+            raise error_for(found)
+        log = found[0].log
+        is_here = end_offset <= log.log_end_offset
+        if not is_here or log.epoch_cache.epoch_for_offset(end_offset - 1) != request.moved.leader_epoch:
+            end_offset = log.log_start_offset  # they are deleted already, or an unclean election has replaced them
+        deletion = RecordDeletion(TopicPartition(asked.topic, asked.partition), end_offset)
+        (outcome,) = await self._replicas.delete_records([deletion], _WAIT_MS)
+        if outcome.error:  # even an offset out of range is temporary: the high watermark of a new leader lags
+            raise LeaderNotAvailableError(f"the in-sync replicas have not all followed ({outcome.error.name})")
+        return ForwardedResponse()

@@ -1,0 +1,72 @@
+"""Turns a record with a delay into one for the inbox of its topic (`proto/delays.py`)."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from datetime import datetime, timedelta
+from typing import Final
+
+from ...proto.delays import DELAY_MS_MAX, DELIVER_AFTER, INBOX_SUFFIX, setup_advice
+from ...proto.errors import InvalidTopicError, KafkaError, KafkaTimeoutError
+from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
+from ..structs import Headers
+
+_LOOKS: Final = 10
+"""The broker that is asked may not have heard of a new inbox yet."""
+_PAUSE_S: Final = 0.1
+
+
+def to_inbox(
+    topic: str, headers: Headers | None, partition: int | None, delay: float | timedelta | None, at: datetime | None
+) -> tuple[str, Headers, int]:
+    """The topic, the headers and the partition to send with. :raises KafkaError: the arguments are not valid"""
+    if partition is not None or (delay is not None and at is not None):
+        raise KafkaError("give only one of delay, at and partition: the key of a delayed record chooses its partition")
+    now_s, delay_s = time.time(), delay.total_seconds() if isinstance(delay, timedelta) else delay
+    if isinstance(delay_s, int | float) and delay_s >= 0:
+        due_s = now_s + delay_s
+    elif isinstance(at, datetime) and at.utcoffset() is not None:
+        due_s = max(0.0, at.timestamp())
+    elif at is None:
+        raise KafkaError(f"delay must be seconds or a timedelta, and not negative; it is {delay!r}")
+    else:
+        raise KafkaError(f"at must be a datetime with a time zone; it is {at!r}")
+    if due_s > now_s + DELAY_MS_MAX / 1000:
+        raise KafkaError(f"a record can be delayed by at most {timedelta(milliseconds=DELAY_MS_MAX).days} days")
+    kept = [each for each in headers or () if not isinstance(each, tuple) or each[:1] != (DELIVER_AFTER,)]
+    return topic + INBOX_SUFFIX, [*kept, (DELIVER_AFTER, b"%d" % math.ceil(due_s * 1000))], 0
+
+
+def knows_inbox(cluster: ClusterClient, inbox: str) -> bool:
+    """False also for an ordinary topic with that name, whose records nobody would deliver."""
+    known = cluster.cache.topic(inbox)
+    return known is not None and known.delays_for is not None
+
+
+async def find_inbox(cluster: ClusterClient, inbox: str, timeout_ms: float) -> None:
+    """Looks it up without creating it.
+
+    :raises InvalidTopicError: there is none
+    :raises KafkaTimeoutError: no broker has answered in time
+    """
+    looks, reason = 0, "no broker has answered yet"
+    try:
+        async with asyncio.timeout(max(1.0, timeout_ms) / 1000):
+            while looks < _LOOKS:
+                try:
+                    await cluster.refresh((inbox,))
+                    looks += 1
+                except KafkaError as error:
+                    if isinstance(error, NEVER_CONNECTED) or not error.retriable:
+                        raise
+                    reason = str(error)
+                if knows_inbox(cluster, inbox):
+                    return
+                await asyncio.sleep(_PAUSE_S)
+    except TimeoutError:
+        if not looks:
+            raise KafkaTimeoutError(f"no metadata for topic {inbox!r} within {timeout_ms:g} ms: {reason}") from None
+    topic = inbox.removesuffix(INBOX_SUFFIX)
+    raise InvalidTopicError(f"topic {topic!r} is not set up for delays, or you may not use it. {setup_advice(topic)}")

@@ -1,0 +1,62 @@
+"""The rules that bind an inbox and a ladder to their topic (`proto/delays.py`). Pure.
+
+The name says which topic that is, and the setting has its id. So records never reach a new topic with the same name,
+unless an operator asks for that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ..proto.delays import BINDING, LADDER_SUFFIX, REQUIRED_SETTINGS, SUFFIXES, setup_advice
+from ..proto.errors import InvalidTopicError
+from ..proto.identifiers import TopicId
+from .image import MetadataImage
+from .topic_config import TopicConfig, is_internal_topic
+
+
+class Route(NamedTuple):
+    """Where the records of an inbox or a ladder go."""
+
+    target: TopicId
+    ladder: TopicId
+
+
+def target_name(name: str) -> str:
+    """The name of an inbox or a ladder without its suffix."""
+    return name.rpartition(".")[0]
+
+
+def target_of(image: MetadataImage, name: str) -> str | None:
+    """The name of the topic for which this one keeps delayed records; None if it is no inbox and no ladder."""
+    return target_name(name) if name.endswith(SUFFIXES) and image.topic_overrides(name).get(BINDING) else None
+
+
+def route_of(image: MetadataImage, name: str) -> Route:
+    """The route from an inbox or a ladder. :raises InvalidTopicError: there is none; the message says what to do."""
+    target = target_name(name)
+    topic, ladder = image.topics.get(target), target + LADDER_SUFFIX
+    if is_internal_topic(target) or target_of(image, target) is not None:
+        raise InvalidTopicError(f"The topic {target!r} cannot have delayed records")
+    if topic is None or image.topic_overrides(name).get(BINDING) != str(topic.topic_id):
+        raise InvalidTopicError(
+            f"{name!r} belongs to a topic {target!r} that was deleted. Delete it too, or give it the id of a new "
+            f"{target!r} as {BINDING}{'' if topic is None else f'={topic.topic_id}'} to deliver its records there"
+        )
+    if image.topic_overrides(ladder).get(BINDING) != str(topic.topic_id):
+        raise InvalidTopicError(f"{ladder!r} is missing, or belongs to another topic. {setup_advice(target)}")
+    return Route(topic.topic_id, image.topics[ladder].topic_id)
+
+
+def binding_error(name: str, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
+    """Returns a message for the user if a topic's own settings must not change like this, otherwise None."""
+    if not after.get(BINDING):
+        return f"{BINDING} cannot be removed, because delayed records would be lost" if before.get(BINDING) else None
+    if not name.endswith(SUFFIXES):
+        return f"{BINDING} is only for topics whose names end with {' or '.join(SUFFIXES)}"
+    for key, value in REQUIRED_SETTINGS.items():
+        if after.get(key) != value:
+            return f"{name!r} keeps delayed records until they are due, so it needs {key}={value}"
+    takes_letters = TopicConfig.resolve(after).errors_deadletterqueue_group_enable
+    return f"{name!r} cannot take dead letters" if takes_letters else None

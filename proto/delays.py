@@ -1,0 +1,63 @@
+"""What brokers and clients agree on about delayed records (docs/use/delays.md). Pure.
+
+Clients write a delayed record for the topic T to its inbox, `T.delayed`. Brokers keep it in the ladder, `T.ladder`, and
+append it to T when it is due. The name of the header is that of KIP-1277.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from .records.scan import read_varint
+
+INBOX_SUFFIX: Final = ".delayed"
+LADDER_SUFFIX: Final = ".ladder"
+SUFFIXES: Final = (INBOX_SUFFIX, LADDER_SUFFIX)
+LEVELS: Final = 11
+"""The partitions of a ladder."""
+DELAY_MS_MAX: Final = 366 * 86_400_000
+DELIVER_AFTER: Final = "deliverAfter"
+"""The header with the time at which a record is due: milliseconds since 1970, as digits. The last one counts."""
+
+BINDING: Final = "delay.topic.id"
+"""The setting that makes a topic an inbox or a ladder. Its value is the id of T."""
+REQUIRED_SETTINGS: Final = {
+    "cleanup.policy": "delete",
+    "retention.bytes": "-1",
+    "retention.ms": "-1",
+    "message.timestamp.type": "LogAppendTime",
+}
+SIZE_LIMITS: Final = ("max.message.bytes", "max.decompressed.message.bytes")
+"""The settings that an inbox takes over from T."""
+
+_NAME: Final = DELIVER_AFTER.encode()
+_DIGITS_MAX: Final = 19
+_HEADERS_MAX: Final = 20_000
+"""Reading more would block the event loop."""
+
+
+def setup_advice(topic: str) -> str:
+    """The sentence for a user whose topic lacks a working inbox or ladder."""
+    return f"Run `klamm queues setup QUEUE --topic {topic}`, or call Admin.ensure_delays({topic!r})"
+
+
+def find_deliver_after(records: bytes, start: int) -> tuple[int, int, bytes]:
+    """Reads the record at `start` in the uncompressed records of a valid batch (see `records/scan.py`).
+
+    Returns where its key begins, where the digits of its time begin, and these digits. They are empty if it has no
+    valid header.
+    """
+    position = read_varint(records, read_varint(records, start)[1] + 1)[1]
+    key_at = position = read_varint(records, position)[1]
+    for _ in range(2):  # the key and the value
+        length, position = read_varint(records, position)
+        position += max(length, 0)
+    count, position = read_varint(records, position)
+    digits_at, digits = 0, b""
+    for _ in range(count if count <= _HEADERS_MAX else 0):
+        length, name_at = read_varint(records, position)
+        size, position = read_varint(records, name_at + length)
+        if length == len(_NAME) and records.startswith(_NAME, name_at):
+            digits_at, digits = position, records[position : position + size] if size <= _DIGITS_MAX else b""
+        position += max(size, 0)
+    return key_at, digits_at, digits if digits.isdigit() else b""

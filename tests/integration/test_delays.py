@@ -1,0 +1,102 @@
+"""Delayed records and docs/use/delays.md, with real brokers."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import pytest
+from harness.samples import run_python, run_shell, sample
+from harness.waiting import wait_for
+from klamm.client import Admin, AsyncProducer, ConfigResource, KafkaError, NewTopic, Producer
+from klamm.deploy.local import LocalCluster
+from klamm.proto.errors import InvalidRecordError, InvalidTopicError, TopicAuthorizationFailedError
+from klamm.testing import Kit
+
+pytestmark = pytest.mark.integration
+
+
+def values(klamm: Kit) -> set[bytes | None]:
+    return {record.value for record in klamm.topic("mails").records()}
+
+
+def test_d1_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Kit, tmp_path: Path) -> None:
+    run_shell(sample("delay-command"), tmp_path)
+    run_python(sample("delay-send", {"127.0.0.1:9192": klamm.grpc_bootstrap_servers}), tmp_path)
+    run_python(sample("delay-confluent", {"127.0.0.1:9092": klamm.bootstrap_servers}), tmp_path)
+
+    async def send_in_transactions() -> None:
+        async with AsyncProducer(transactional_id="sender", value_serializer=str.encode) as producer:
+            await producer.init_transactions()
+            for value, end in (("aborted", producer.abort_transaction), ("soon", producer.commit_transaction)):
+                await producer.begin_transaction()
+                await producer.send_and_wait("mails", value, delay=0.5)
+                await end()
+
+    sent_ms = time.time() * 1000
+    asyncio.run(send_in_transactions())
+    (soon,) = klamm.topic("mails").wait_for(1)
+    assert soon.value == b"soon" and soon.timestamp >= sent_ms + 500
+    klamm.time.advance(days=29)
+    assert values(klamm) == {b"welcome", b"nudge", b"reminder", b"digest"}  # retention counts from the arrival
+    klamm.time.advance(days=1)
+    assert b"renewal" in values(klamm)
+    with Producer() as producer:
+        producer.send("mails", b"afterwards", delay=timedelta(days=1)).get()
+    klamm.time.advance(hours=23, minutes=59)
+    assert b"afterwards" not in values(klamm)
+    klamm.time.advance(minutes=1)
+    assert b"afterwards" in values(klamm)
+
+
+@pytest.mark.klamm_allow_warnings("refused_records")
+def test_what_cannot_be_delivered_is_refused(klamm: Kit) -> None:
+    with Admin() as admin, Producer() as producer:
+        admin.create_topics([NewTopic("plain"), NewTopic("plain.delayed")])
+        with pytest.raises(InvalidTopicError, match="klamm queues setup"):
+            producer.send("plain", b"", delay=1)
+        with pytest.raises(InvalidTopicError, match="delete it"):
+            admin.ensure_queue("plain")
+        admin.ensure_queue("plain", delays=False)
+
+        admin.ensure_queue("mails")
+        mistakes: list[dict[str, Any]] = [{"delay": each} for each in (-1, float("nan"), "1", timedelta(days=367))]
+        mistakes += {"at": datetime.now()}, {"at": datetime.now(UTC), "delay": 1}, {"delay": 1, "partition": 0}
+        for mistake in mistakes:
+            with pytest.raises(KafkaError):
+                producer.send("mails", b"", **mistake)
+        with pytest.raises(InvalidRecordError, match="deliverAfter"):
+            producer.send("mails.delayed", b"").get()
+        with pytest.raises(InvalidTopicError, match="Only brokers"):
+            producer.send("mails.ladder", b"", headers=[("deliverAfter", b"1")]).get()
+
+        admin.delete_topics(["mails"])
+        admin.ensure_queue("mails", topics=["mails"])  # nothing waits, so the new topic takes inbox and ladder over
+        klamm.time.advance(seconds=1)  # all brokers have the metadata
+        producer.send("mails", b"old", delay=3600).get()
+        admin.delete_topics(["mails"])
+        klamm.wait_until(lambda: "was deleted" in str(admin.describe_cluster().problems))
+        with pytest.raises(InvalidTopicError, match="was deleted"):
+            admin.ensure_queue("mails", topics=["mails"])
+
+
+def test_write_on_the_topic_covers_its_inbox_and_nothing_else_does(secure_cluster: LocalCluster) -> None:
+    own, other = (f"delays-{uuid4().hex[:8]}" for _ in range(2))
+    secure_cluster.allow("app", "all", topic=f"{other}.delayed")
+    secure_cluster.allow("app", "write", topic=own)
+    settings = secure_cluster.client_settings("klamm")
+    with Admin(**secure_cluster.client_settings("klamm", "admin")) as admin, Admin(**settings) as app:
+        for name in (own, other):
+            admin.ensure_queue(name)
+        with Producer(**settings) as producer:
+            producer.send(own, b"", delay=60).get()
+            with pytest.raises(TopicAuthorizationFailedError):
+                producer.send(other, b"", delay=60).get()
+        binding = {"delay.topic.id": str(wait_for(lambda: app.describe_topics([f"{other}.delayed"]))[0].delays_for)}
+        with pytest.raises(TopicAuthorizationFailedError, match="Write"):
+            app.alter_configs([ConfigResource("topic", f"{other}.delayed", binding)])
+        admin.delete_topics(name + suffix for name in (own, other) for suffix in (".delayed", ".ladder", ""))

@@ -1,0 +1,87 @@
+"""Bugs in the delivery of delayed records. They are hunted in the small world of delays."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from klamm.broker.delays.ladder import Step
+from klamm.broker.delays.mover import Mover
+from klamm.broker.delays.movers import Movers
+from klamm.broker.log.recovery.loader import LogLoader
+from simulator.mutants.mutant import Change, Mutant, rewrite
+from simulator.oracles.breach import Rule
+
+
+def _mutant(name: str, does: str, breaks: str, rule: Rule, *changes: Change) -> Mutant:
+    return Mutant(name, does, breaks, (rule,), changes, world="delays")
+
+
+MUTANTS: Final = (
+    _mutant(
+        "rest_of_a_delay_is_rounded_down",
+        "A record is delivered when less time is left than the shortest level takes.",
+        "It arrives early.",
+        "D1",
+        rewrite(Step, "add", ("due_ms > self._now_ms:", "due_ms > self._now_ms + WAITS_MS[0]:")),
+    ),
+    _mutant(
+        "due_by_the_own_clock",
+        "A mover decides by its machine's clock, whatever the other nodes say.",
+        "One fast clock delivers records early.",
+        "D1",
+        rewrite(Mover, "_new_step", ("earliest_wall_ms(self._clock)", "self._clock.wall_ms()")),
+    ),
+    _mutant(
+        "deleted_while_it_is_copied",
+        "A step deletes its records without waiting for their copies.",
+        "A crash at that moment loses them.",
+        "D2",
+        rewrite(
+            Mover,
+            "_finish",
+            ("await asyncio.gather(*writes, return_exceptions=True)", "[asyncio.gather(*writes) and None]"),
+        ),
+    ),
+    _mutant(
+        "refused_record_is_dropped",
+        "A due record that its topic refuses is not put back into the ladder.",
+        "It is gone, although the limit may be raised again.",
+        "D2",
+        rewrite(Mover, "_write", ("number, is_due = level_for(REFUSED_WAIT_MS), False", "return None")),
+    ),
+    _mutant(
+        "moved_records_return_after_a_kill",
+        "A start takes the log start of a ladder from the last checkpoint.",
+        "Each level repeats the work of the last seconds.",
+        "D3",
+        rewrite(LogLoader, "_find_start", (", state.stored.moved_below", "")),
+    ),
+    _mutant(
+        "step_ends_before_the_followers_know",
+        "A step ends as soon as the leader has deleted its records.",
+        "The next leader repeats steps that have ended.",
+        "D3",
+        rewrite(Movers, "_delete_moved", ("[deletion], _WAIT_MS", "[deletion], 0"), ("if outcome.error:", "if False:")),
+    ),
+    _mutant(
+        "new_leader_moves_at_once",
+        "A new leader does not wait for the last step of its predecessor.",
+        "A planned change of leader delivers records twice.",
+        "D3",
+        rewrite(Movers, "metadata_applied", ("has_predecessor and", "False and")),
+    ),
+    _mutant(
+        "planned_stop_cuts_the_step_short",
+        "A broker that stops does not wait for its steps.",
+        "A rolling restart delivers records twice.",
+        "D3",
+        rewrite(Movers, "stop", ("finishes_steps and", "False and")),
+    ),
+    _mutant(
+        "idle_mover_watches_once",
+        "A mover whose log is empty for the second time does not watch it.",
+        "New records wait until the metadata change.",
+        "D4",
+        rewrite(Mover, "_move", (" or self._watch.done", "")),
+    ),
+)

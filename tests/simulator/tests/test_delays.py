@@ -1,0 +1,11 @@
+"""No delayed job is early, lost or stalled under random faults. `make simulate` runs many more histories."""
+
+from __future__ import annotations
+
+import pytest
+from simulator.worlds.delays import play
+
+
+@pytest.mark.parametrize("seed", range(2, 5))
+def test_d1_d2_d3_and_d4_hold_whatever_is_killed_moved_or_refused(seed: int) -> None:
+    assert play(seed).delays.acknowledged

@@ -1,0 +1,176 @@
+"""Movers over one broker's real logs. Failures of brokers are left to the simulator."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+from harness.share_leader import ShareLeader, with_share_leader
+from klamm.broker.delays import mover
+from klamm.broker.delays.ladder import batch_of, body_of, level_for, wait_left_ms
+from klamm.broker.delays.movers import Movers
+from klamm.broker.replication.partition_request import PartitionProduce, ProduceOutcome
+from klamm.proto.delays import BINDING, DELAY_MS_MAX, REQUIRED_SETTINGS
+from klamm.proto.errors import ErrorCode, InvalidTopicError
+from klamm.proto.records.batch import batches
+from klamm.proto.records.codec import DecodedRecord, build_batch, new_builder, read_batch
+
+pytestmark = pytest.mark.slow
+DAY_MS = 86_400_000
+
+
+class Ladder:
+    """The topic "t", with an inbox and a ladder."""
+
+    def __init__(self, leader: ShareLeader) -> None:
+        self.leader, self.cluster, self.replicas = leader, leader.broker.cluster, leader.broker.replica_manager
+        self.movers = Movers(self.replicas, leader.forwarder, leader, leader.broker.failures.append)
+
+    async def replay(self) -> None:
+        await self.leader.replay()
+        self.movers.metadata_applied(self.cluster.image)
+
+    async def send(self, *records: tuple[bytes | None, bytes, Any], compression: int = 0) -> ProduceOutcome:
+        """Each is a key, a value, and a delay in ms or a list of headers."""
+        builder, now_ms = new_builder(1 << 30), self.leader.wall_ms()
+        for index, (key, value, when) in enumerate(records):
+            headers = when if isinstance(when, list) else [("a", None), ("deliverAfter", b"%d" % (now_ms + when))]
+            builder.append(index, now_ms, key, value, headers)
+        request = PartitionProduce("t.delayed", None, 0, None, bytes(build_batch(builder, compression)))
+        return (await self.replicas.appender.produce([request], -1, 1_000))[0]
+
+    def records(self, topic: str, number: int) -> list[DecodedRecord]:
+        log = self.replicas.partitions.by_name[topic, number].log
+        data = bytes(log.view(log.log_start_offset, max_bytes=1 << 24, end_offset=log.log_end_offset))
+        return [record for at, header in batches(data) for record in read_batch(data[at : at + header.size_bytes])]
+
+    def arrived(self) -> list[bytes | None]:
+        return [record.value for number in (0, 1) for record in self.records("t", number)]
+
+    def problems(self) -> str:
+        return " ".join(each.message for each in self.replicas.partitions.problems.current())
+
+    async def until(self, condition: Callable[[], object]) -> None:
+        while not condition() or any(each.is_moving for each in self.movers.all):  # noqa: ASYNC110
+            await asyncio.sleep(0.005)
+
+    def skip(self, milliseconds: int) -> None:
+        """Ages what is in the logs now."""
+        ends = {each.topic_id_partition: each.log.log_end_offset for each in self.replicas.partitions.by_name.values()}
+        self.movers.skipped_ms = lambda name, end_offset: milliseconds if end_offset <= ends[name] else 0
+        for each in self.movers.all:
+            each.wake()
+
+
+@asynccontextmanager
+async def ladder_of(leader: ShareLeader) -> AsyncIterator[Ladder]:
+    ladder = Ladder(leader)
+    settings: dict[str, Any] = {**REQUIRED_SETTINGS, BINDING: str(leader.partition().topic_id)}
+    ladder.cluster.create_topic("t.ladder", assignments=[[1]] * 11, max_message_bytes="100000000", **settings)
+    ladder.cluster.create_topic("t.delayed", assignments=[[1]], **settings)
+    await ladder.replay()
+    try:
+        yield ladder
+    finally:
+        await ladder.movers.stop(finishes_steps=False)
+
+
+def test_a_record_goes_to_the_longest_level_that_fits_and_a_stamp_from_the_future_does_not_block() -> None:
+    assert [level_for(ms) for ms in (-5, 1, 3_999, 4_000, 600_000, DELAY_MS_MAX)] == [0, 0, 0, 1, 4, 10]
+    assert level_for(DELAY_MS_MAX, 3) == 2
+    assert [wait_left_ms(1, 10_000, now_ms) for now_ms in (9_999, 10_000, 13_999, 14_000)] == [0, 4_000, 1, 0]
+
+
+def test_a_record_is_encoded_with_one_due_time() -> None:
+    (record,) = read_batch(batch_of([body_of(7, None, b"v", [("deliverAfter", b"1"), ("é", None)])], 99))
+    assert (record.key, record.value, record.timestamp) == (None, b"v", 99)
+    assert record.headers == [("é", None), ("deliverAfter", b"7")]
+
+
+@with_share_leader(validates_records=False)
+async def test_d1_the_inbox_refuses_records_without_a_valid_time(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        times = (None, b"", b"-1", b"1.5", b" 1", b"1e3", b"1" * 20)
+        for when in ([], [("deliverafter", b"1")], 367 * DAY_MS, *([("deliverAfter", each)] for each in times)):
+            outcome = await ladder.send((None, b"good", 0), (None, b"\x18deliverAfter\x021", when), compression=1)
+            assert (outcome.error, [index for index, _ in outcome.record_errors]) == (ErrorCode.INVALID_RECORD, [1])
+        assert not (await ladder.send((None, b"last", 366 * DAY_MS))).error
+
+
+@with_share_leader()
+async def test_d4_waiting_records_block_no_due_one_and_keys_keep_their_partitions(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        await ladder.send((b"a", b"month", 30 * DAY_MS), (b"a", b"now", 0), (b"d", b"past", -DAY_MS))
+        await ladder.until(lambda: len(ladder.arrived()) == 2)
+        assert ladder.arrived() == [b"now", b"past"] and ladder.records("t", 1)[0].headers[0] == ("a", None)
+        assert not ladder.records("t.delayed", 0) and len(ladder.records("t.ladder", 10)) == 1
+        ladder.skip(29 * DAY_MS)
+        await ladder.until(lambda: ladder.records("t.ladder", 8))
+        await ladder.movers.schedule("t", [(leader.wall_ms() + 2 * DAY_MS, None, b"later", [])], 1_000)
+        ladder.skip(DAY_MS)
+        await ladder.until(lambda: b"month" in ladder.arrived())
+        assert ladder.arrived() == [b"now", b"month", b"past"]
+
+
+@with_share_leader()
+async def test_a_batch_that_fitted_only_when_compressed_arrives_in_bounded_steps(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        values = [b"%d" % number * 50_000 for number in range(20)] + [bytes(3_000_000)]
+        await ladder.send(*((b"a", value, 0) for value in values), compression=4)
+        await ladder.until(lambda: not ladder.records("t.delayed", 0))
+        assert ladder.arrived() == values
+        assert ladder.replicas.partitions.by_name["t", 0].traffic.produces >= 1_500_000 // mover.STEP_BYTES
+
+
+@with_share_leader()
+async def test_d2_a_record_that_the_topic_refuses_waits_alone_and_is_reported(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        large = os.urandom(2_000)
+        await ladder.send((b"a", b"before", DAY_MS), (b"a", large, DAY_MS), (b"a", b"after", DAY_MS))
+        await ladder.until(lambda: ladder.records("t.ladder", 8))
+        ladder.cluster.configure("t", max_message_bytes="1000")
+        await ladder.replay()
+        assert (await ladder.send((None, large, 0))).error is ErrorCode.MESSAGE_TOO_LARGE
+        ladder.skip(DAY_MS)
+        await ladder.until(lambda: "max.message.bytes is 1000" in ladder.problems())
+        assert ladder.arrived() == [b"before", b"after"]
+        ladder.cluster.configure("t", max_message_bytes=None)
+        await ladder.replay()
+        ladder.skip(1)
+        await ladder.until(lambda: large in ladder.arrived())
+
+
+@with_share_leader()
+async def test_d2_records_wait_if_their_topic_is_replaced_until_an_operator_decides(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        await ladder.send((b"d", b"old", DAY_MS))
+        await ladder.until(lambda: ladder.records("t.ladder", 8))
+        ladder.cluster.delete_topic("t")
+        ladder.cluster.start_brokers(2)
+        ladder.cluster.create_topic("t", assignments=[[1], [2]])
+        ladder.cluster.fence(2)  # so the key's partition has no leader
+        await ladder.replay()
+        ladder.skip(DAY_MS)
+        binding = {BINDING: str(leader.partition().topic_id)}
+        await ladder.until(lambda: f"{BINDING}={binding[BINDING]}" in ladder.problems())
+        with pytest.raises(InvalidTopicError):
+            await ladder.movers.schedule("t", [(0, None, None, [])], 1_000)
+        assert not ladder.records("t", 0)
+        ladder.cluster.configure("t.ladder", **binding)
+        await ladder.replay()
+        await ladder.until(lambda: ladder.records("t", 0) and not ladder.problems())
+
+
+@with_share_leader()
+async def test_d2_no_setting_lets_retention_delete_a_waiting_record(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        changes: list[dict[str, str | None]] = [{key: None} for key in (BINDING, *REQUIRED_SETTINGS)]
+        changes += {"retention.ms": "5"}, {"cleanup.policy": "compact"}, {"errors.deadletterqueue.group.enable": "true"}
+        for change in (*changes, {BINDING: ""}, {BINDING: "t"}):
+            assert ladder.cluster.configure("t.ladder", **change).error_code == ErrorCode.INVALID_CONFIG, change
+        settings: dict[str, Any] = dict(ladder.cluster.image.topic_overrides("t.delayed"))
+        assert ladder.cluster.create_topic("other", 1, 1, **settings).error_code == ErrorCode.INVALID_CONFIG
