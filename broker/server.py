@@ -229,6 +229,7 @@ class BrokerServer:
         self._watching += (
             asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),
             asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
+            asyncio.create_task(components.metrics.queues.watch(), name="queue-watch"),
             asyncio.create_task(
                 components.connections.run(config.listen.host, self._grpc.port), name="connection-watch"
             ),

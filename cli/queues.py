@@ -14,6 +14,7 @@ from ..client.operations.units import parse_duration_ms, shown_value
 from ..client.operations.wording import count_of
 from ..client.structs import GroupDescription
 from ..proto.identifiers import TopicPartition
+from ..proto.problems import retention_warnings
 from . import dead_letters
 from .commands import command_group
 from .completion import complete_queue, complete_topic
@@ -207,6 +208,8 @@ def _print_partitions(offsets: Mapping[TopicPartition, ShareOffsets]) -> None:
 def _print_problems(queue: str, backlog: queues.Backlog) -> None:
     for problem in backlog.problems:
         say(f"Dead letters of {queue} cannot be written, so their jobs are kept: {problem}")
+    for warning in retention_warnings(queue, backlog.deleted, is_expiring=backlog.is_expiring):
+        say(warning)
     if backlog.unknown:
         say(f"The jobs of {queue} in {count_of(backlog.unknown, 'partition')} are not known: no leader has answered.")
 

@@ -74,6 +74,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
     DELAYED_RECORDS_WAIT: _ProblemKind.ValueType  # 60
     """an inbox or a ladder keeps records that it cannot move on"""
+    JOBS_EXPIRE: _ProblemKind.ValueType  # 58
+    """retention has deleted jobs of a share group before they were done, or will soon"""
     OPEN_TO_CLIENTS: _ProblemKind.ValueType  # 61
     """other machines reach a listener at which clients need no login"""
     OPEN_TO_NODES: _ProblemKind.ValueType  # 62
@@ -145,6 +147,8 @@ DEAD_LETTERS_WAIT: ProblemKind.ValueType  # 57
 """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
 DELAYED_RECORDS_WAIT: ProblemKind.ValueType  # 60
 """an inbox or a ladder keeps records that it cannot move on"""
+JOBS_EXPIRE: ProblemKind.ValueType  # 58
+"""retention has deleted jobs of a share group before they were done, or will soon"""
 OPEN_TO_CLIENTS: ProblemKind.ValueType  # 61
 """other machines reach a listener at which clients need no login"""
 OPEN_TO_NODES: ProblemKind.ValueType  # 62

@@ -553,12 +553,15 @@ class Job(_message.Message):
     RECORD_FIELD_NUMBER: _builtins.int
     DELIVERY_COUNT_FIELD_NUMBER: _builtins.int
     LOCK_DURATION_MS_FIELD_NUMBER: _builtins.int
+    IS_ONLY_ATTEMPT_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     """1 for the first job of the stream, then one more each time"""
     delivery_count: _builtins.int
     """1 at the first attempt"""
     lock_duration_ms: _builtins.int
     """after this time without an acknowledgement it goes to another member"""
+    is_only_attempt: _builtins.bool
+    """the group allows one attempt, so do not fetch ahead: a crash would archive those jobs"""
     @_builtins.property
     def record(self) -> Global___Record: ...
     def __init__(
@@ -568,10 +571,11 @@ class Job(_message.Message):
         record: Global___Record | None = ...,
         delivery_count: _builtins.int = ...,
         lock_duration_ms: _builtins.int = ...,
+        is_only_attempt: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delivery_count", b"delivery_count", "id", b"id", "lock_duration_ms", b"lock_duration_ms", "record", b"record"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delivery_count", b"delivery_count", "id", b"id", "is_only_attempt", b"is_only_attempt", "lock_duration_ms", b"lock_duration_ms", "record", b"record"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -21,6 +21,7 @@ from ..peers.service import Held
 from ..shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition, FetchLimits
 
 if TYPE_CHECKING:
+    from ...cluster.group_settings import GroupSettings
     from ..shares.partition_manager import SharePartitionManager
     from ..shares.share_member import ShareMember
 
@@ -95,7 +96,7 @@ class _Lease:
         async with self._taking:
             self._last_take, self._last_jobs = asked.number, []
             acquisitions = await self.member.acquire(limits)
-            jobs = _Jobs(asked, self.member.lock_duration_ms)
+            jobs = _Jobs(asked, self.member.settings)
             try:
                 unsent = await self._decode_all(acquisitions, jobs)
             except asyncio.CancelledError:
@@ -192,10 +193,11 @@ def _without(ranges: Sequence[AcquiredRange], holes: Sequence[Acknowledgement]) 
 class _Jobs:
     """A response that is being filled. Compressed records may be far larger than the batches that were acquired."""
 
-    def __init__(self, asked: ForwardedRequest.Take, lock_duration_ms: int) -> None:
+    def __init__(self, asked: ForwardedRequest.Take, settings: GroupSettings) -> None:
         self._bytes_left = asked.max_bytes
         self._record_bytes_max = asked.record_bytes_max
-        self._lock_duration_ms = lock_duration_ms
+        self._lock_duration_ms = settings.share_record_lock_duration_ms
+        self._is_only_attempt = settings.share_delivery_count_limit == 1
         self._time_slice = TimeSlice()
         self._topic, self.partition = "", 0
         self.response: Final = ForwardedResponse()
@@ -230,6 +232,8 @@ class _Jobs:
 
     def _add_one(self, batch: IndexedBatch, place: int, delivery_count: int) -> None:
         job = self.response.jobs.add(delivery_count=delivery_count, lock_duration_ms=self._lock_duration_ms)
+        if self._is_only_attempt:
+            job.is_only_attempt = True
         job.record.topic, job.record.partition = self._topic, self.partition
         self._bytes_left -= batch.size_at(place) + len(self._topic) + RECORD_OVERHEAD_BYTES
         try:

@@ -74,7 +74,7 @@ class BrokerMetrics:
         self._budgets = budgets
         self._per_partition = per_partition
         self._security = security
-        self._queues = QueueMetrics(groups)
+        self.queues = QueueMetrics(groups, partitions.problems)
 
     def families(self) -> Iterator[Family]:
         yield gauge(
@@ -133,12 +133,12 @@ class BrokerMetrics:
             yield from partition_families(self._partitions)
             yield from group_families(self._groups, self._end_offset_of)
             self._remote_offsets.refresh()
-            yield from self._queues.families()
+            yield from self.queues.families()
 
     async def close(self) -> None:
         """Asks no other brokers any more."""
         await self._remote_offsets.close()
-        await self._queues.close()
+        await self.queues.close()
 
     def _clock(self) -> Iterator[Family]:
         clock = self._lifecycle.clock

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
+from ...cluster.problems import Problems
 from ...cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
+from ...proto.problems import retention_warnings
+from ...proto.problems_pb2 import ProblemKind
 from ...transport.cancellation import end_tasks
 from ..groups.coordinator import GroupCoordinator
 from ..groups.group_request import GroupType
@@ -17,8 +21,13 @@ from .partition_metrics import labels_of
 if TYPE_CHECKING:
     from ..shares.delivery import Progress
 
+logger = logging.getLogger(__name__)
+
 _STATES: Final = ("waiting", "in_work", "delayed", "archiving")
 _GROUPS_AT_ONCE: Final = 16
+_WATCH_SECONDS: Final = 30
+_NOTICE_SECONDS: Final = 86_400
+"""For how long the status names deleted jobs. Their count stays."""
 
 
 def share_families(share_manager: SharePartitionManager) -> Iterator[Family]:
@@ -53,7 +62,7 @@ def share_families(share_manager: SharePartitionManager) -> Iterator[Family]:
 
 
 class QueueMetrics:
-    """Metrics of the share groups that this broker coordinates, for autoscalers.
+    """Metrics of the share groups that this broker coordinates, and notices of the jobs that they lose to retention.
 
     The coordinator reports them, and not the leaders: it knows a group's partitions also while no member reads them,
     and a series stays with it when leaders move. As in `remote_offsets.py`, a scrape gets cached values.
@@ -61,20 +70,31 @@ class QueueMetrics:
     Lives on the broker's event loop.
     """
 
-    def __init__(self, groups: GroupCoordinator) -> None:
+    def __init__(self, groups: GroupCoordinator, problems: Problems) -> None:
         self._groups = groups
+        self._problems = problems
+        self._deleted: dict[tuple[str, str, int], tuple[int, float]] = {}  # the count, and when it was first seen
         self._known: dict[str, Mapping[str, Progress]] = {}  # by group, and by the labels of the partition
         self._refreshing: asyncio.Task[None] | None = None
 
-    def families(self) -> Iterator[Family]:
-        """Also begins to ask the leaders, unless that is under way."""
+    async def watch(self) -> None:
+        """Keeps the notices current while nobody reads the metrics."""
+        while True:
+            await asyncio.sleep(_WATCH_SECONDS)
+            self._begin_refresh()
+
+    def _begin_refresh(self) -> dict[str, int]:
+        """Begins to ask the leaders, unless that is under way. Returns the number of members of each group."""
         members = {each.group_id: each.member_count for each in self._groups.groups() if each.type is GroupType.SHARE}
-        known = self._known = {group_id: self._known[group_id] for group_id in members if group_id in self._known}
-        if not members:
-            return
+        self._known = {group_id: self._known[group_id] for group_id in members if group_id in self._known}
         if self._refreshing is None or self._refreshing.done():
             self._refreshing = asyncio.create_task(self._refresh(list(members)), name="queue-metrics")
-        rows = [row for partitions in known.values() for row in partitions.items()]
+        return members
+
+    def families(self) -> Iterator[Family]:
+        if not (members := self._begin_refresh()):
+            return
+        rows = [row for partitions in self._known.values() for row in partitions.items()]
 
         def samples(value_of: Callable[[Progress], int]) -> Iterator[Sample]:
             return (Sample(value_of(progress), labels) for labels, progress in rows)
@@ -107,20 +127,48 @@ class QueueMetrics:
             "1 while the dead letters of the share group cannot be written. `klamm queues describe` says why.",
             samples(lambda progress: int(bool(progress.problem))),
         )
+        yield counter(
+            "klamm_share_group_deleted_jobs_total",
+            "Records that retention or DeleteRecords has deleted before the share group had finished them.",
+            *samples(lambda progress: progress.deleted),
+        )
+        yield gauge(
+            "klamm_share_group_expiring",
+            "1 while the oldest unfinished record of the share group has reached half of the topic's retention.ms.",
+            *samples(lambda progress: int(progress.is_expiring)),
+        )
 
     async def close(self) -> None:
         await end_tasks(self._refreshing)
 
     async def _refresh(self, group_ids: list[str]) -> None:
         waiting = iter(group_ids)
+        seen: dict[tuple[str, str, int], Progress] = {}
 
         async def ask_some() -> None:
             for group_id in waiting:
                 described = await self._groups.share_offsets.describe(group_id, None)
+                found = {(group_id, it.topic, it.partition): it.progress for it in described.partitions if it.progress}
                 self._known[group_id] = {
-                    f"{label('group', group_id)},{labels_of(each.topic, each.partition)}": each.progress
-                    for each in described.partitions
-                    if each.progress is not None
+                    f"{label('group', group_id)},{labels_of(*key[1:])}": progress for key, progress in found.items()
                 }
+                seen.update(found)
 
         await asyncio.gather(*(ask_some() for _ in range(_GROUPS_AT_ONCE)))
+        self._report(seen, asyncio.get_running_loop().time())
+
+    def _report(self, seen: Mapping[tuple[str, str, int], Progress], now_s: float) -> None:
+        self._deleted = {key: old for key, old in self._deleted.items() if key in seen and seen[key].deleted == old[0]}
+        notices: dict[tuple[str, int], list[str]] = {}
+        for key, progress in sorted(seen.items()):
+            if progress.deleted and key not in self._deleted:
+                logger.warning("jobs_deleted group=%r partition=%s-%d total=%d", *key, progress.deleted)
+                self._deleted[key] = progress.deleted, now_s
+            is_recent = progress.deleted and now_s < self._deleted[key][1] + _NOTICE_SECONDS
+            if is_recent or progress.is_expiring:
+                texts = retention_warnings(key[0][:100], progress.deleted, is_expiring=progress.is_expiring)
+                notices.setdefault(key[1:], []).extend(texts)
+        kind = ProblemKind.JOBS_EXPIRE
+        self._problems.clear_where(lambda it: it.kind == kind and (it.topic, it.partition) not in notices)
+        for (topic, partition), texts in notices.items():
+            self._problems.report(topic, partition, kind, " ".join(texts))

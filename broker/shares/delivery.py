@@ -66,3 +66,5 @@ class Progress(NamedTuple):
     archiving: int  # their dead letters are not written yet
     attempts: tuple[int, ...] = ()  # at index n: how many that are not final have been delivered n + 1 times; up to 100
     problem: str = ""  # why dead letters cannot be written
+    deleted: int = 0  # deleted from the log before they were final, since the group began or was reset
+    is_expiring: bool = False  # the oldest one that is not final has reached half of the topic's retention.ms

@@ -62,7 +62,18 @@ class LeaderAnswers:
         found = self._manager.progress(group_id, partition_of(request), stored)
         if isinstance(found, ErrorCode):
             return SharePartitionResponse(error_code=found)
-        return SharePartitionResponse(progress=progress_message(found))
+        is_expiring = found.lag > 0 and await self._is_expiring(partition_of(request), found.start_offset)
+        return SharePartitionResponse(progress=progress_message(found._replace(is_expiring=is_expiring)))
+
+    async def _is_expiring(self, partition: TopicIdPartition, offset: int) -> bool:
+        """True if all records up to this offset have reached half of the topic's retention."""
+        named = TopicPartition(self._image().topic_names.get(partition.topic_id, ""), partition.partition)
+        replica = self._replicas.partitions.get(*named)
+        if replica is None or not replica.log.applies_retention or replica.log.config.retention_ms is None:
+            return False
+        since_ms = self._manager.context.clock.wall_ms() - replica.log.config.retention_ms // 2
+        newer = await self._replicas.list_offset(named, max(since_ms, 0), None)
+        return not newer.error and (newer.offset is None or newer.offset > offset)
 
     async def fence(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
         self._manager.fence(group_id, partition_of(request), request.state_epoch)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...cluster.process.bounded_log import BoundedLog
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import LeaderEpoch
+from ...proto.identifiers import NONE_ID, LeaderEpoch
 from ...transport.timeouts import TIMEOUT_MS_MAX
 from .share_partition import DeliveryRules, SharePartition
 from .stored_state import LEASE_MS, LoadedState, Snapshot, StateStore, StateWrite
@@ -182,7 +182,14 @@ class LeasedState:
             return None
         self._write_began_ms = self._clock.monotonic_ms()
         sequence, snapshot = found
-        snapshot = Snapshot(snapshot.start_offset, snapshot.ranges, leader.leader_epoch, lease_ms=self._wanted_lease_ms)
+        snapshot = Snapshot(
+            snapshot.start_offset,
+            snapshot.ranges,
+            leader.leader_epoch,
+            NONE_ID,
+            self._wanted_lease_ms,
+            self.core.deleted,
+        )
         return StateWrite(self._partition.topic_id_partition, self.state_epoch, sequence, snapshot)
 
     def written(self, write: StateWrite, error: ErrorCode) -> None:

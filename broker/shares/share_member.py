@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from .delivery import Acknowledgement, AcknowledgeType, Acquisition, FetchLimits
@@ -60,8 +61,12 @@ class ShareMember:
         """Called when locks of this member expire."""
 
     @property
+    def settings(self) -> GroupSettings:
+        return self._context.settings(self.group_id)
+
+    @property
     def lock_duration_ms(self) -> int:
-        return self._context.settings(self.group_id).share_record_lock_duration_ms
+        return self.settings.share_record_lock_duration_ms
 
     def change_partitions(self, added: Collection[TopicIdPartition], removed: Collection[TopicIdPartition]) -> None:
         """Changes the partitions to fetch from. The member's records in a removed partition are released."""

@@ -100,6 +100,7 @@ class SharePartition:
         self.stored_sequence = 0
         self.next_deadline_ms: int | None = None  # no lock or pause ends earlier; None: there is none
         self.dropped = 0  # records that were archived without a dead letter; the caller reports them, and resets it
+        self.deleted = snapshot.deleted
         self._records = RecordRuns(snapshot)
         self._log_start_offset = 0
         self.rules = rules
@@ -212,6 +213,7 @@ class SharePartition:
     def _skip(self, first_offset: int, last_offset: int) -> None:
         for run in self._records.between(first_offset, last_offset):
             if run.status.state is _AVAILABLE:
+                self.deleted += max(min(run.last_offset + 1, self._log_start_offset) - run.first_offset, 0)
                 self._change(run, FINAL)
 
     def _is_ready(self, status: Status, now_ms: int) -> bool:
@@ -438,4 +440,4 @@ class SharePartition:
         waiting = counts[_AVAILABLE] - delayed + max(end_offset - records.end_offset, 0)
         parts = waiting, counts[_ACQUIRED], delayed, counts[_ARCHIVING]
         end_offset = max(end_offset, records.end_offset)  # a new leader's high watermark may lag
-        return Progress(records.start_offset, end_offset, sum(parts), *parts, tuple(attempts))
+        return Progress(records.start_offset, end_offset, sum(parts), *parts, tuple(attempts), "", self.deleted)

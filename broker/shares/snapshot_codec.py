@@ -14,7 +14,7 @@ RANGES_MAX: Final = 25_000
 
 _START: Final = struct.Struct(">qii")
 _RANGE: Final = struct.Struct(">qqBh")
-_LEASE: Final = struct.Struct(">I")
+_TAIL: Final = struct.Struct(">Iq")
 _STATES: Final = tuple(RecordState)
 _OFFSET_MAX: Final = 2**63 - 1
 _DELIVERY_COUNT_MAX: Final = 2**15 - 1
@@ -25,10 +25,10 @@ letter, which brokers write without a quota.
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
-    """Takes 16 bytes, 19 more for each range, and 4 at the end for a lease that is longer than usual."""
+    """Takes 16 bytes, 19 more for each range, and 12 at the end for a long lease or deleted records."""
     start = _START.pack(snapshot.start_offset, snapshot.leader_epoch, snapshot.log_epoch)
-    lease = _LEASE.pack(snapshot.lease_ms) if snapshot.lease_ms > LEASE_MS else b""
-    return start + b"".join(starmap(_RANGE.pack, snapshot.ranges)) + lease
+    tail = _TAIL.pack(snapshot.lease_ms, snapshot.deleted) if snapshot.lease_ms > LEASE_MS or snapshot.deleted else b""
+    return start + b"".join(starmap(_RANGE.pack, snapshot.ranges)) + tail
 
 
 def decode_snapshot(data: bytes) -> Snapshot:
@@ -41,7 +41,7 @@ def decode_snapshot(data: bytes) -> Snapshot:
         tuple(StateRange(first, last, _STATES[state], count) for first, last, state, count in ranges),
         leader_epoch,
         log_epoch,
-        _LEASE.unpack_from(data, end)[0] if end < len(data) else LEASE_MS,
+        *(_TAIL.unpack_from(data, end) if end < len(data) else ()),
     )
 
 
@@ -53,7 +53,7 @@ def used_by(data: bytes, leader_epoch: int) -> bytes:
 
 def check_snapshot(data: bytes) -> bytes:
     """Validates the bytes without decoding them, and returns them. :raises WireError: they are malformed."""
-    if len(data) < _START.size or (len(data) - _START.size) % _RANGE.size not in (0, _LEASE.size):
+    if len(data) < _START.size or (len(data) - _START.size) % _RANGE.size not in (0, _TAIL.size):
         raise WireError(f"a snapshot of {len(data)} bytes")
     if max(data[_START.size + 16 :: _RANGE.size], default=0) >= len(_STATES):
         raise WireError("a snapshot with an unknown state")

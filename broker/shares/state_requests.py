@@ -79,4 +79,5 @@ def progress_message(progress: Progress) -> ShareProgress:
 
 def progress_of(message: ShareProgress) -> Progress:
     counts = message.lag, message.waiting, message.in_work, message.delayed, message.archiving
-    return Progress(message.start_offset, message.end_offset, *counts, tuple(message.attempts), message.problem)
+    rest = tuple(message.attempts), message.problem, message.deleted, message.is_expiring
+    return Progress(message.start_offset, message.end_offset, *counts, *rest)

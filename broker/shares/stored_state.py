@@ -44,6 +44,7 @@ class Snapshot(NamedTuple):
     leader_epoch: int = NONE_ID  # of the last leader that has used it, as far as that is known
     log_epoch: int = NONE_ID  # until a leader writes: the leader epoch in which a join or a reset chose the offsets
     lease_ms: int = LEASE_MS  # for how long that last leader may go on delivering after another one has loaded
+    deleted: int = 0  # how many records the log has lost by retention or DeleteRecords before they were final
 
 
 class LoadedState(NamedTuple):

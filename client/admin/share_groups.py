@@ -158,7 +158,8 @@ def _offsets(entry: pb.SharePartitionOffsets) -> ShareOffsets:
         return ShareOffsets(entry.snapshot.start_offset if entry.HasField("snapshot") else None)
     seen = entry.progress
     counts = seen.waiting, seen.in_work, seen.delayed, seen.archiving
-    return ShareOffsets(seen.start_offset, seen.end_offset, seen.lag, *counts, tuple(seen.attempts), seen.problem)
+    rest = tuple(seen.attempts), seen.problem, seen.deleted, seen.is_expiring
+    return ShareOffsets(seen.start_offset, seen.end_offset, seen.lag, *counts, *rest)
 
 
 def _snapshot(entry: pb.SharePartitionOffsets) -> ShareSnapshot:

@@ -28,6 +28,8 @@ class Backlog(NamedTuple):
     attempts: tuple[int, ...]
     unknown: int  # how many partitions are missing in the sums, because their leaders did not answer
     problems: tuple[str, ...]
+    deleted: int = 0
+    is_expiring: bool = False
 
 
 def backlog_of(partitions: Collection[ShareOffsets]) -> Backlog:
@@ -41,6 +43,8 @@ def backlog_of(partitions: Collection[ShareOffsets]) -> Backlog:
         attempts=tuple(map(sum, zip_longest(*(each.attempts for each in partitions), fillvalue=0))),
         unknown=sum(each.lag is None for each in partitions),
         problems=tuple(sorted({each.problem for each in partitions if each.problem})),
+        deleted=sum(each.deleted for each in partitions),
+        is_expiring=any(each.is_expiring for each in partitions),
     )
 
 

@@ -107,7 +107,7 @@ class ShareCore:
             return
         if delivery.outcome is None:
             delivery.outcome = outcome
-            if now_ms - delivery.begun_ms <= PACE_WINDOW_MS:
+            if now_ms - delivery.begun_ms <= PACE_WINDOW_MS and not delivery.job.is_only_attempt:
                 self._finished_ms.append(now_ms - self._paused_ms)
             by_ms = now_ms + LINGER_MS if self._ready and outcome != pb.RETURN else now_ms
             delivery.session.acknowledge(delivery, outcome, reason, now_ms, by_ms)

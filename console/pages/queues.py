@@ -17,6 +17,7 @@ from ...client.operations.dead_letters import PROGRESS_PREFIX
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
 from ...proto import dead_letter_headers
 from ...proto.errors import GroupIdNotFoundError, KafkaError
+from ...proto.problems import retention_warnings
 from ..records.contents import ShownRecord
 from ..search import Query, Scanned, search
 from ..site import OFFSETS_MS_MAX, admit_reader, failing_fast, if_allowed, render, rows_of, visit_of
@@ -72,6 +73,7 @@ async def queue_page(request: Request) -> Response:
         error=error,
         names=dead_letter_headers,
         attempts=attempts_text,
+        retention_warnings=retention_warnings,
         time=time_text,
     )
 

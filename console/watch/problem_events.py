@@ -181,6 +181,7 @@ _STORIES: Final = {
         "waiting",
         "{who} delivers delayed records again",
     ),
+    "jobs_expire": _Story("info", "a queue is too far behind in {who}", "", "waiting"),
     "access_closed": _Story(
         "info",
         "clients are denied until the ACLs are checked",

@@ -136,6 +136,21 @@ groups:
           summary: "The queue {{ $labels.group }} cannot write its dead letters"
           description: "Their jobs are kept for now. `klamm queues describe` says why."
 
+      - alert: KafkaJobsExpireSoon
+        expr: sum by (kafka_cluster, group) (klamm_share_group_expiring) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The oldest job of {{ $labels.group }} has reached half of its topic's retention"
+          description: "Add workers, or raise retention.ms, before the job is deleted."
+
+      - alert: KafkaJobsDeleted
+        expr: sum by (kafka_cluster, group) (increase(klamm_share_group_deleted_jobs_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Jobs of {{ $labels.group }} were deleted before they were done"
+          description: "`klamm queues describe` says how many."
+
       - alert: KafkaCertificateExpires
         expr: klamm_certificate_expiry_seconds - time() < 14 * 86400
         labels: {severity: warning}

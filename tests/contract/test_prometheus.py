@@ -181,7 +181,7 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
     def are_silent() -> bool:
         """An alert may be pending for a moment: the nodes are not asked at the same time."""
         (group,) = prometheus.ask("rules")["groups"]
-        assert len(group["rules"]) == 18
+        assert len(group["rules"]) == 20
         assert not any(rule["state"] == "firing" or rule.get("lastError") for rule in group["rules"])
         return all(rule["state"] == "inactive" for rule in group["rules"])
 
@@ -201,6 +201,8 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
         ('klamm_broker_recoveries_total{kind="repaired"}', "0x5 1x4", "KafkaDiskDamagesData"),
         ('klamm_broker_notices{kind="set_aside"}', "1x10", "KafkaRecordsSetAside"),
         ('klamm_share_group_dead_letters_blocked{group="mailers"}', "1x10", "KafkaDeadLettersBlocked"),
+        ('klamm_share_group_expiring{group="mailers"}', "1x10", "KafkaJobsExpireSoon"),
+        ('klamm_share_group_deleted_jobs_total{group="mailers"}', "0x5 3x4", "KafkaJobsDeleted"),
     ],
 )
 def test_each_kind_of_problem_raises_one_alert(tmp_path: Path, series: str, values: str, alert: str | None) -> None:

@@ -24,7 +24,7 @@ from ..shard import GroupShard
 from .group import ShareGroup
 from .partition_leaders import LEADER_WAIT_MS, PartitionLeaders
 from .state_appends import append, commit
-from .stored_partitions import FROM_FIRST_RECORD, NO_STARTS, Starts, StoredPartitions
+from .stored_partitions import NO_STARTS, Starts, StoredPartitions
 from .stored_records import OpenStart
 
 _OFFSETS: Final = 1 << 40
@@ -210,8 +210,8 @@ async def look_up_starts(
     ends_ms = clock.monotonic_ms() + LEADER_WAIT_MS
     now = OpenStart(timestamp, NONE_ID, read_committed)
     found = await leaders.start_offsets(group_id, dict.fromkeys(partitions, now))
-    if reset == "earliest":
-        return {each: encode_snapshot(found[each]) if each in found else FROM_FIRST_RECORD for each in partitions}
+    if reset == "earliest":  # not offset 0, or records that were deleted before the join would count as lost jobs
+        later = dict.fromkeys(partitions, now)
     while (left_ms := ends_ms - clock.monotonic_ms() - _PAUSE_MS) > 0:
         left = {
             each: start for each, start in later.items() if each not in found and leaders.leader_of(each) is not None

@@ -9,6 +9,7 @@ import asyncio
 import json
 import re
 import shlex
+import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -22,7 +23,7 @@ from harness.console_browser import browser
 from harness.klamm_command import run_klamm
 from harness.sample_project import write_files
 from harness.samples import sample
-from klamm.client import Admin, Job, ShareConsumer
+from klamm.client import Admin, Job, Producer, ShareConsumer
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.console.records.contents import Contents
@@ -167,6 +168,42 @@ def test_a_dead_letter_waits_for_its_topic_and_the_status_says_why(klamm: Kit) -
         command(klamm, "klamm configs alter --delete-config errors.deadletterqueue.auto.create.topics.enable")
     assert [letter.offset for letter in queue.dead_letters()] == [0]
     klamm.eventually(lambda: status_has("dead letters", expected=False))
+
+
+def test_jobs_that_are_deleted_before_they_are_done_are_counted_and_reported(klamm: Kit) -> None:
+    queue = klamm.queue("mails")
+    with Admin() as admin, Producer() as producer:
+        for age_days in (8, 8, 8, 8, 6):
+            producer.send("mails", b"job", timestamp_ms=int((time.time() - age_days * 86_400) * 1000)).get()
+        admin.delete_records({("mails", 0): 2})  # no worker has ever run
+        lost = 'klamm_share_group_deleted_jobs_total{group="mails",topic="mails",partition="0"} 2'
+        klamm.wait_until(lambda: metric(klamm, "klamm_share_group_deleted_jobs_total") == [lost])
+        klamm.wait_until(lambda: "2 so far" in command(klamm, "klamm status"))
+        texts = commands(klamm, "klamm status\nklamm queues describe") + asyncio.run(
+            console_pages(klamm, "/queues/mails")
+        )
+        assert all("2 so far" in text and "reached half" in text for text in texts)
+
+        with ShareConsumer("mails", group_id="mails", consumer_timeout_ms=30_000) as consumer:
+            next(consumer).accept().get()
+        klamm.topic("mails").move_leader()
+        queue.move_coordinator()
+        admin.delete_records({("mails", 0): 4})
+        klamm.wait_until(lambda: queue.progress()["mails", 0].deleted == 3)
+        assert not queue.progress()["mails", 0].is_expiring
+        admin.delete_share_groups(["mails"])
+    klamm.wait_until(
+        lambda: not metric(klamm, "klamm_share_group_lag") and "so far" not in command(klamm, "klamm status")
+    )
+
+
+def test_a_worker_fetches_nothing_ahead_if_jobs_have_one_attempt(klamm: Kit) -> None:
+    queue = klamm.queue("mailers", "mails", attempts=1)
+    klamm.topic("mails").seed(["job"] * 50)
+    with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=30_000) as consumer:
+        for _ in range(10):
+            next(consumer).accept().get()
+        assert queue.progress()["mails", 0].waiting == 40
 
 
 def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None:

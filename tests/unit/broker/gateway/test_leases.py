@@ -12,6 +12,7 @@ from harness.strange_batches import batch, record
 from klamm.broker.gateway.leases import Leases
 from klamm.broker.peers.decoding import BatchCache
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition
+from klamm.cluster.group_settings import GroupSettings
 from klamm.proto import records_pb2
 from klamm.proto.errors import ErrorCode
 from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
@@ -24,7 +25,7 @@ EXPIRED = 7
 class FakeMember:
     """Delivers offsets 0 to 5 of one batch, and does not hold `EXPIRED`."""
 
-    is_closed, group_id, lock_duration_ms = False, "group", 30_000
+    is_closed, group_id, settings = False, "group", GroupSettings.resolve({}, {})
 
     def __init__(self, data: bytes = b"") -> None:
         self._data = data

@@ -251,6 +251,7 @@ def test_deleted_records_are_skipped_but_those_in_work_still_make_dead_letters()
     queue.say(RELEASE, 0, 98)
     queue.say(REJECT, 99, 99)
     assert queue.take() == [(250, 399, 1)]
+    assert queue.machine.deleted == 249  # all but the rejected one
     assert (queue.machine.start_offset, queue.machine.dead_letter_ranges()) == (
         99,
         [DeadLetterRange(99, 99, 1, REJECTED)],
