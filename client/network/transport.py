@@ -17,6 +17,8 @@ from typing import Any, Final, TypeVar
 # Must be set before grpc is imported. If a broker goes down, the client reports this itself, and gRPC should not print
 # it on the user's terminal. A value that the user has set is kept.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+# gRPC's handlers for a fork do not make grpc.aio work in the child, and can crash or block a child that never uses it.
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 import grpc
 import grpc.aio
@@ -85,10 +87,11 @@ class Channels:
             raise IllegalStateError(
                 f"gRPC was used before a fork and does not work in the child process; {FORK_ADVICE}"
             )
-        self._client_id = client_id
+        self.client_id: Final = client_id
         self.setup_timeout_ms: Final = setup_timeout_ms
         self._certificates = None if security is None else security.certificates()
         self._login = ClientLogin(security) if security is not None and security.logs_in else None
+        self.is_plain: Final = self._certificates is None and self._login is None
         self._channels: dict[BrokerAddress, tuple[grpc.aio.Channel, Any]] = {}
 
     @property
@@ -116,7 +119,7 @@ class Channels:
         if found is None:
             _first_pid = os.getpid()
             ignore_harmless_poller_errors(asyncio.get_running_loop())
-            user_agent = ("grpc.primary_user_agent", f"klamm/{self._client_id}")
+            user_agent = ("grpc.primary_user_agent", f"klamm/{self.client_id}")
             version = ("grpc.secondary_user_agent", f"klamm-version/{__version__}")
             channel = client_channel(
                 str(address),

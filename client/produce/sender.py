@@ -351,7 +351,8 @@ class Sender:
                 self._backoff.reset()
             else:
                 self._on_error(queue, batch, code, response)
-        self.wake_here()
+        if self._accumulator.active:
+            self.wake_here()
         self._deliver()
 
     def _on_error(

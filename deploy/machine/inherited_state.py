@@ -24,7 +24,7 @@ _IGNORED_VARIABLES: Final = frozenset(
     {AWAITED_BROKERS_VARIABLE, TOKEN_VARIABLE, "PYTEST_CURRENT_TEST", "PWD", "OLDPWD", "SHLVL", "_", "COLUMNS", "LINES"}
 )
 """Variables that change often, and that no module reads while it is imported. Each node gets its own values anyway."""
-_DEFAULTS: Final = {"GRPC_VERBOSITY": "ERROR"}
+_DEFAULTS: Final = {"GRPC_VERBOSITY": "ERROR", "GRPC_ENABLE_FORK_SUPPORT": "0"}
 """Variables that Klamm's clients and nodes set if nobody else has."""
 
 
