@@ -44,6 +44,20 @@ def request_cost(work: Work) -> Iterator[Sample]:
     yield Sample("processor time", 1e6 * seconds / count, "CPU µs")
 
 
+def one_send(work: Work) -> Iterator[Sample]:
+    """The processor time of the client and of one broker for a record of 200 B that is sent alone and waited for, with
+    acks=all, idempotence and no linger. Klamm's SDK and confluent-kafka each send 5,000 records without a pause, and
+    250 with pauses of 20 ms, as a web server would. With pauses, the broker's idle work counts too."""
+    topic = work.topic(1)
+    for pace, count, pause_s in (("", work.count(5_000), 0), (", 20 ms apart", work.count(250), 0.02)):
+        for client, servers in (("klamm", work.klamm.sdk_servers), ("confluent-kafka", work.servers)):
+            arguments = (client, servers, topic, count, pause_s, *work.pids())
+            python = work.python if client == "klamm" else None
+            own, broker = loads.run(loads.program("lone_sender", *arguments, python=python))
+            for part, value in (("client", own), ("broker", broker), ("both", own + broker)):
+                yield Sample(f"{client}{pace}: {part}", value, "CPU µs")
+
+
 def trip(work: Work) -> Iterator[Sample]:
     """A trip is a new LocalCluster, one record that confluent-kafka produces and reads in a group with default
     settings, and the end of the cluster. A program makes 8 trips without a pause, so the start of the spare cluster and
