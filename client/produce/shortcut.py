@@ -86,7 +86,9 @@ class Shortcut(asyncio.Protocol):
             result.error_code, result.base_offset, result.log_append_time_ms = reader.unpack(_RESPONSE)
             if result.error_code:
                 for _ in range(reader.count()):  # the errors of single records
-                    reader.int32(), reader.nullable_string(), reader.skip_tags()
+                    reader.int32()
+                    reader.nullable_string()
+                    reader.skip_tags()
                 result.error_message = reader.nullable_string() or ""
                 if reader.uvarint():  # the only tagged field names the new leader (KIP-951)
                     result.current_leader.leader_id, result.current_leader.leader_epoch = reader.unpack(_LEADER)
