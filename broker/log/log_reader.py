@@ -27,7 +27,9 @@ from .segments.segment_scan import is_damage
 logger = logging.getLogger(__name__)
 
 _EXAMINED_BYTES: Final = 1 << 20
-"""A search for an offset reads this far ahead, so an error of the disk may come from there."""
+"""A search for an offset may read this far ahead, so an error of the disk may come from there."""
+_PEEK_ABOVE_BYTES: Final = 64 << 10
+"""Before a larger read, the first header is read alone. If its batch does not fit, the rest would be read in vain."""
 _HINTS_MAX: Final = 32
 _INDEXED_MAX: Final = 4
 """A continuous reader needs an index only at the start of a segment, so few indexes are used twice."""
@@ -126,7 +128,10 @@ class LogReader:
         else:
             segment, position, base_offset = self.locate(offset)
         size_left = (segment.intact_until(position) if segment.damage else segment.size) - position
-        data = segment.pread(position, min(max(max_bytes, 0), size_left))
+        size = min(max(max_bytes, 0), size_left)
+        data = segment.pread(position, HEADER_SIZE) if _PEEK_ABOVE_BYTES < size < size_left else b""
+        if len(data) < HEADER_SIZE or parse_header(data).size_bytes <= size:
+            data = segment.pread(position, size)
 
         def trim() -> Trimmed:
             return trim_run(
@@ -148,9 +153,7 @@ class LogReader:
                     raise DamagedBatchError("its length is unusual")
                 if large_bytes_max is not None and size > large_bytes_max:
                     raise LargeBatchError
-                data = segment.pread(position, size)  # to add the rest would copy it
-            else:
-                data += segment.pread(position + size_before, trimmed.bytes_missing)
+            data = segment.pread(position, size)  # to add the rest would copy it
             if len(data) <= size_before:
                 raise DamagedBatchError("the file was cut short")
             trimmed = trim()

@@ -30,6 +30,7 @@ CLEANED_SUFFIX: Final = ".cleaned"
 SWAP_SUFFIX: Final = ".swap"
 _OFFSET_LIMIT: Final = 2**63 - 2**32  # the offsets within a segment must fit too
 _SCAN_BYTES: Final = 1 << 20
+_FIRST_SCAN_BYTES: Final = 16 << 10  # a search that begins at an entry of the index usually ends within this
 _LARGE_BYTES: Final = 16 << 20
 
 
@@ -392,7 +393,8 @@ class Segment:
         data, data_position = b"", position
         while size - position >= HEADER_SIZE:
             if position - data_position + HEADER_SIZE > len(data):
-                data, data_position = self.pread(position, min(_SCAN_BYTES, size - position)), position
+                ahead_bytes = _SCAN_BYTES if data else _FIRST_SCAN_BYTES
+                data, data_position = self.pread(position, min(ahead_bytes, size - position)), position
                 if len(data) < HEADER_SIZE:
                     return
             header = parse_header(data, position - data_position)

@@ -6,6 +6,7 @@ import asyncio
 import gc
 from dataclasses import replace
 from random import Random
+from unittest.mock import Mock
 from weakref import ref
 
 import pytest
@@ -405,6 +406,19 @@ def test_all_who_wait_at_the_end_of_a_log_find_new_records_without_a_search(
         found = [log.read(offset, max_bytes=1_000, end_offset=log.log_end_offset) for _ in range(3)]
         assert offsets(found[0]) == [(offset, offset + 1)] and found[1:] == found[:1] * 2
         assert number == 0 or positions == [size] * 3
+
+
+@pytest.mark.parametrize("min_one_batch", [False, True])
+def test_little_is_read_in_vain_if_the_first_batch_does_not_fit(
+    disk: FakeFileSystem, monkeypatch: pytest.MonkeyPatch, min_one_batch: bool
+) -> None:
+    log = new_log(disk, LogConfig())
+    for _ in range(2):
+        append(log, bytes(900_000))
+    monkeypatch.setattr(disk, "pread", pread := Mock(wraps=disk.pread))
+    found = log.read(Offset(0), max_bytes=800_000, end_offset=Offset(2), min_one_batch=min_one_batch)
+    assert offsets(found) == [(0, 1)] * min_one_batch
+    assert sum(call.args[1] for call in pread.call_args_list) < len(found) + 20_000
 
 
 @pytest.mark.slow
