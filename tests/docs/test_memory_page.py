@@ -47,16 +47,17 @@ def rows() -> list[str]:
     return [line.split("|")[1].strip() for line in table.splitlines()[2:]]
 
 
-def test_each_row_has_a_test() -> None:
+def test_each_row_has_a_test_and_an_attack() -> None:
     assert [row.strip("`") for row in rows()] == list(TESTS)
+    assert {each.buffer for each in ATTACKS} == set(TESTS)
     for path, name in TESTS.values():
         assert f"def test_{name}" in (ROOT / "tests/unit" / path).read_text()
 
 
-def test_each_budget_has_a_row_and_an_attack() -> None:
+def test_each_budget_has_a_row() -> None:
     paths = [
         path for folder in ("broker", "registry", "console", "transport") for path in (ROOT / folder).rglob("*.py")
     ]
     made = re.compile(r'(?:Budget(?:\[\w+\])?\(|\(Budget\[\w+\]\):.*?super\(\).__init__\()\s*"(\w+)"', re.DOTALL)
     in_source = {name for path in paths for name in made.findall(path.read_text())}
-    assert in_source == {row.strip("`") for row in rows() if row.startswith("`")} == {each.buffer for each in ATTACKS}
+    assert in_source == {row.strip("`") for row in rows() if row.startswith("`")}

@@ -15,7 +15,7 @@ def test_unfinished_calls_close_their_connection_and_show_in_the_metrics() -> No
     with LocalCluster(1, 1, combined=True, secure=True, spare=False) as cluster:
         login = cluster.client_settings("klamm")
         target = attacks.Target(
-            "", cluster.bootstrap_servers, "", "", login["ssl_cafile"], login["sasl_plain_password"]
+            "", cluster.bootstrap_servers, "", "", "", login["ssl_cafile"], login["sasl_plain_password"]
         )
         try:
             attacks.unfinished_calls("/klamm.v1.Broker/Produce", 1, 6, 31 * attacks.MIB, target)

@@ -24,6 +24,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import median
 from typing import Final
+from urllib.parse import urlsplit
 
 import confluent_kafka
 import psutil
@@ -167,10 +168,12 @@ def main() -> int:
         _prepare(cluster)
         console_pid, console = _start_console(cluster, exits)
         login, registry = cluster.client_settings("klamm"), cluster.registry_url.partition("//")[2]
-        addresses = cluster.kafka_bootstrap_servers, cluster.bootstrap_servers, registry, console
+        metrics = urlsplit(cluster.metrics_urls[0]).netloc
+        addresses = cluster.kafka_bootstrap_servers, cluster.bootstrap_servers, registry, console, metrics
         target = Target(*addresses, login["ssl_cafile"], login["sasl_plain_password"])
         pids = {"broker": cluster.pid_of(1), "registry": cluster.pid_of("registry-1"), "console": console_pid}
         kafka = confluent_kafka.Producer(cluster.client_settings("confluent-kafka", "admin") | {"linger.ms": 0})
+        exits.callback(kafka.close)
         sdk = exits.enter_context(Producer(**cluster.client_settings("klamm", "admin")))
 
         def check(error: object, _: object) -> None:

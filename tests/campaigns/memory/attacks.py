@@ -6,6 +6,7 @@ An attack takes all that it can get, and puts its connections into `keep`. They 
 from __future__ import annotations
 
 import base64
+import json
 import socket
 import ssl
 import struct
@@ -17,6 +18,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import cached_property, partial
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 import grpc
@@ -26,7 +28,7 @@ from harness.http2_connection import PREFACE, data_frame, headers_frame, setting
 from harness.kafka_client import part
 from harness.record_batches import record_batch
 from klamm.cluster.process.open_files import raise_open_files_limit
-from klamm.proto import broker_pb2, records_pb2, records_pb2_grpc
+from klamm.proto import broker_pb2, broker_pb2_grpc, records_pb2, records_pb2_grpc
 
 MIB: Final = 1 << 20
 OWN_TOPIC, LARGE_TOPIC, GROUP = "own", "own-large", "own"
@@ -51,6 +53,7 @@ class Target:
     grpc: str
     registry: str
     console: str
+    metrics: str
     ca_file: str
     password: str
 
@@ -81,15 +84,18 @@ class Target:
 
     @cached_property
     def token(self) -> list[tuple[str, str]]:
-        login: Any = [("klamm-sasl-mechanism", "PLAIN"), ("klamm-sasl-bin", f"\0app\0{self.password}".encode())]
-        response = records_pb2_grpc.RecordsStub(self.channel()).Login(records_pb2.LoginRequest(), metadata=login)
-        return [("authorization", f"Bearer {response.token}")]
+        return [("authorization", f"Bearer {_log_in(self.channel(), self.password).result().token}")]
 
     def at_registry(self, line: str, more: str = "") -> socket.socket:
         login = base64.b64encode(f"app:{self.password}".encode()).decode()
         connection = self.connect(self.registry)
         connection.sendall(f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {login}\r\n{more}\r\n".encode())
         return connection
+
+
+def _log_in(channel: grpc.Channel, password: str) -> Any:
+    login: Any = [("klamm-sasl-mechanism", "PLAIN"), ("klamm-sasl-bin", f"\0app\0{password}".encode())]
+    return records_pb2_grpc.RecordsStub(channel).Login.future(records_pb2.LoginRequest(), metadata=login)
 
 
 class GrpcByHand:
@@ -243,14 +249,66 @@ def unread_calls(target: Target) -> None:
                 connection.call(_FETCH, _grpc_fetch(0, 0))
 
 
-def slow_batches(target: Target) -> None:
-    """The topic asks for gzip, so the broker must compress each of them."""
-    batch = bytes(record_batch([uuid.uuid4().bytes * 60_000], timestamps=int(1000 * time.time())))
+def _produce(topic: str, value: bytes, compression: int = 0) -> broker_pb2.ProduceRequest:
+    batch = bytes(record_batch([value], timestamps=int(1000 * time.time()), compression=compression))
     request = broker_pb2.ProduceRequest(acks=1, timeout_ms=60_000)
-    request.partitions.add(topic="own-gzip", current_leader_epoch=-1, records=batch)
-    stream: Any = target.channel().stream_stream(_STREAM)
-    keep.append(stream(iter(600 * [request.SerializeToString()]), metadata=target.token))
-    time.sleep(1)
+    request.partitions.add(topic=topic, current_leader_epoch=-1, records=batch)
+    return request
+
+
+def _stream(target: Target, requests: Iterator[broker_pb2.ProduceRequest]) -> Any:
+    keep.append(call := broker_pb2_grpc.BrokerStub(target.channel()).ProduceStream(requests, metadata=target.token))
+    return call
+
+
+def slow_batches(count: int, size: int, compression: int, target: Target) -> None:
+    """The topic asks for gzip, so the broker must compress a plain batch, and decompress any other to check it.
+
+    Batches arrive much faster than that, so the rest is waiting when a quarter of them has been written.
+    """
+    request = _produce("own-gzip", uuid.uuid4().bytes * (size // 16), compression)
+    for response in islice(_stream(target, iter(count * [request])), count // 4):
+        assert not response.partitions[0].error_code, response
+
+
+def unfinished_batches(target: Target) -> None:
+    """Returns when the broker has taken the pieces of two batches, which is the share of one user."""
+    first, taken = _produce(LARGE_TOPIC, bytes(28 * MIB)), threading.Semaphore(0)
+    first.is_incomplete, first.partitions[0].records = True, first.partitions[0].records[:1_000]
+
+    def requests() -> Iterator[broker_pb2.ProduceRequest]:
+        yield from (first, *27 * [broker_pb2.ProduceRequest(piece=bytes(MIB))])
+        taken.release()
+        threading.Event().wait()
+
+    for _ in range(20):
+        _stream(target, requests())
+    assert taken.acquire(timeout=60) and taken.acquire(timeout=60)
+
+
+def wrong_passwords(target: Target) -> None:
+    channel = target.channel()
+    for _ in range(4):
+        codes = {call.code() for call in [_log_in(channel, "wrong") for _ in range(200)]}
+        assert grpc.StatusCode.UNAUTHENTICATED in codes, codes
+
+
+def slow_schemas(target: Target) -> None:
+    """Returns when the registry refuses one, because too many are waiting."""
+    fields = [{"name": f"f{number}", "type": "int"} for number in range(500)]
+    body = json.dumps({"schema": json.dumps({"type": "record", "name": "R" + 32 * "0", "fields": fields})}).encode()
+    more = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+    connections = [target.at_registry("POST /subjects/own0-value", more) for _ in range(300)]
+    for connection in connections:
+        connection.settimeout(60)
+        connection.sendall(body.replace(32 * b"0", uuid.uuid4().hex.encode()))
+    assert any(b" 503 " in each.recv(20) for each in reversed(connections))
+
+
+def unread_metrics(target: Target) -> None:
+    for attempt in _times(1_000):
+        with attempt:
+            target.connect(target.metrics, has_tls=False).sendall(b"GET /metrics HTTP/1.1\r\n\r\n")
 
 
 def slow_bodies(target: Target) -> None:
@@ -274,22 +332,34 @@ def slow_logins_at_the_console(target: Target) -> None:
             _send_what_fits(target.connect(target.console, has_tls=False), data)
 
 
+def visits(count: int, target: Target) -> tuple[str, str]:
+    """Returns the path and the cookie of the last one."""
+    with httpx.Client() as client:
+        for _ in range(count):
+            response = client.post(f"http://{target.console}/login", data={"user": "app", "password": target.password})
+            root, cookie = response.headers["location"].rstrip("/"), response.headers["set-cookie"].partition(";")[0]
+    return root, cookie
+
+
 def live_views(target: Target) -> None:
-    response = httpx.post(f"http://{target.console}/login", data={"user": "app", "password": target.password})
-    root, cookie = response.headers["location"].rstrip("/"), response.headers["set-cookie"].partition(";")[0]
+    """Returns when each export was refused or has sent its first record."""
+    root, cookie = visits(1, target)
     request = (
         f"GET {root}/topics/{OWN_TOPIC}/messages.json?start=oldest HTTP/1.1\r\nHost: localhost\r\nCookie: {cookie}"
     )
-    for attempt in _times(40):
-        with attempt:
-            target.connect(target.console, has_tls=False).sendall(f"{request}\r\n\r\n".encode())
-    time.sleep(3)
+    connections = [target.connect(target.console, has_tls=False) for _ in range(40)]
+    for connection in connections:
+        connection.settimeout(60)
+        connection.sendall(f"{request}\r\n\r\n".encode())
+    for connection in connections:
+        with connection.makefile("rb") as response:
+            assert b" 429 " in response.readline() or len(response.read(900_000)) == 900_000
 
 
 class Attack(NamedTuple):
     buffer: str
     name: str
-    run: Callable[[Target], None]
+    run: Callable[[Target], object]
     growth_mib_max: int  # the buffer's limit, and what the page says about the cost of each thing that it counts
     server: str = "broker"
 
@@ -322,7 +392,11 @@ ATTACKS: Final = (
         partial(idle_connections, 500, lambda at: GrpcByHand(at).call(_STREAM, b"", 1)),
         256,
     ),
-    Attack("grpc_unprepared_batches", "600 batches to compress", slow_batches, 256),
+    Attack("grpc_unprepared_batches", "600 batches to compress", partial(slow_batches, 600, 960_000, 0), 256),
+    Attack("decompression", "40 batches that expand to 60 MiB", partial(slow_batches, 40, 60 * MIB, 1), 256),
+    Attack("batches in pieces", "20 unfinished batches of 28 MiB", unfinished_batches, 256 + 2 * 28),
+    Attack("gRPC logins", "4 x 200 wrong passwords", wrong_passwords, 64),
+    Attack("metrics connections", "1,000 unread pages", unread_metrics, 64),
     Attack(
         "http_connections",
         "1,000 idle connections",
@@ -332,8 +406,10 @@ ATTACKS: Final = (
     ),
     Attack("http_requests", "300 unfinished bodies", slow_bodies, 256, "registry"),
     Attack("http_responses", "150 unread listings", unread_listings, 384, "registry"),
+    Attack("schemas to parse", "300 schemas of 500 fields", slow_schemas, 256, "registry"),
     Attack("http_requests", "600 unfinished logins", slow_logins_at_the_console, 256, "console"),
     Attack("console_readers", "40 unread exports", live_views, 1_536, "console"),
+    Attack("console visits", "150 logins", partial(visits, 150), 256, "console"),  # last, because visits stay
 )
 
 
