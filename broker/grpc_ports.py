@@ -74,7 +74,7 @@ class GrpcPorts:
 
     def _guards(self, components: BrokerComponents) -> list[grpc.aio.ServerInterceptor]:
         memory = components.service.memory
-        # The first decides anew for each call. The others remember the handlers behind them.
+        # CutOffGuard must come first: it checks every call, while the others cache the handlers behind them.
         guards: list[grpc.aio.ServerInterceptor] = [
             CutOffGuard(components.cut_off.refuses_clients),
             MemoryGuard(memory),

@@ -1,8 +1,8 @@
 """The one rule by which brokers, the registry and the console limit what clients can make them hold. Pure.
 
 A budget has a limit for all users together, and a user may hold at most `factor` times as much as is still free. So a
-lone user gets a fixed part of the limit (half, with the factor 1), shares shrink as more users compete, and there is
-room left for a newcomer. Switches share their packet buffers in this way (Choudhury and Hahne, "Dynamic queue length
+lone user gets a fixed part of the limit (half, with the factor 1), shares shrink as more users compete, and some
+is left for a new user. Switches share their packet buffers in this way (Choudhury and Hahne, "Dynamic queue length
 thresholds", 1998). docs/security/memory.md lists the budgets.
 """
 
@@ -18,7 +18,7 @@ Action = Literal["paused", "refused", "closed"]
 
 ACTIONS: Final[tuple[Action, ...]] = ("paused", "refused", "closed")
 _UNFAIR_RATIO: Final = 8
-"""A user who holds this many times as much as another one wants must make room for it."""
+"""A user who holds this many times as much as another one wants loses holders, so that the other can be served."""
 _LOG_SECONDS: Final = 10.0
 
 
@@ -104,7 +104,7 @@ class Budget(Generic[Holder]):
     def holders_of(self, user: str) -> Mapping[Holder, int]:
         return self._holders.get(user, {})
 
-    def room(self, user: str) -> int:
+    def available(self, user: str) -> int:
         """How much more the user may take. It is negative if the user holds more than its share."""
         # With the 1, a lone user can have all of a limit of a few things.
         return (self.factor * (self.limit - self.total + 1) - self._held.get(user, 0)) // (self.factor + 1)
@@ -112,14 +112,14 @@ class Budget(Generic[Holder]):
     @property
     def is_exceeded(self) -> bool:
         """True if some user holds more than its share."""
-        return self.total > self.factor * (self.limit - self.total) and self.room(self._largest_user()) < 0
+        return self.total > self.factor * (self.limit - self.total) and self.available(self._largest_user()) < 0
 
     def admits(self, user: str, amount: int) -> bool:
-        """Whether the user may take this much more. Closes holders of users that have far more, if that makes room.
+        """Whether the user may take this much more. If necessary, closes holders of users that have far more.
 
         A user who holds nothing may take all that is free, so that one large request can always be served.
         """
-        while amount > self.room(user):
+        while amount > self.available(user):
             held = self.held_by(user)
             if not held and amount <= self.limit - self.total:
                 break

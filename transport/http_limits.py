@@ -124,7 +124,7 @@ class Exchange:
         self._taken: list[tuple[Budget[HttpConnection], int]] = []
 
     def take(self, budget: Budget[HttpConnection], amount: int) -> bool:
-        """Takes something from a budget for the rest of the request. False if the user has no room for it."""
+        """Takes something from a budget for the rest of the request. False if it exceeds the user's share."""
         if not budget.take(self.connection, self._user(), amount):
             return False
         self._taken.append((budget, amount))

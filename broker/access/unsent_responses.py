@@ -38,7 +38,7 @@ class UnsentResponses(Budget[Receiver]):
         This is a part of what is left, so that its clients that read are served well while about twenty others do not.
         It is 0 long before the share is used up, so that slow clients are not closed.
         """
-        return max(0, min(self.room(user), self.limit // 4 - self.held_by(user))) // _PARTS
+        return max(0, min(self.available(user), self.limit // 4 - self.held_by(user))) // _PARTS
 
     def shed_soon(self) -> None:
         """Call this after a response was counted. The caller may be in the middle of writing."""

@@ -165,17 +165,9 @@ class FetchCall(_BatchCall):
     def refuse(self, rule: FaultRule) -> Awaitable[Parts | None]:
         """Responds at once, as to any fetch with an error, with the records that the other partitions have."""
         context, request, error = self._context, self._request, error_of(rule)
-        broker, version = context.broker, self._route.version
-        if rule.fails_whole_response and version >= fetch_request.SESSIONS:
+        if rule.fails_whole_response and self._route.version >= fetch_request.SESSIONS:
             return _response_of(fetch.write_response(context, request, error, NO_SESSION, ()))
-        session = broker.fetch_sessions.context(
-            request,
-            version,
-            broker.clock.monotonic_ms(),
-            context.client.principal,
-            context.entries_max,
-            context.client.owner,
-        )
+        session = fetch.session_of(request, context)
         known, unknown = fetch.fetch_of(session.partitions, request, context)
         outcomes = with_refused(context.partitions.read(known), unknown)
         answered = [

@@ -1,7 +1,7 @@
 """The memory that the responses to one connection may take. It is the same budget as for Fetch.
 
 A stored batch says little about it: 64 KiB can be a compressed record of 64 MiB. So a leader sends no record of more
-than `RESPONSE_BYTES` at once. It names its size, and is asked again when there is room for it.
+than `RESPONSE_BYTES` at once. It names its size, and is asked again when that much memory is free.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Memory(Protocol):
 
 @asynccontextmanager
 async def reserved(memory: Memory, size_bytes: int) -> AsyncIterator[None]:
-    """Waits for room, and counts a response before it is there."""
+    """Waits for memory, and counts a response before it is there."""
     await memory.until_free(size_bytes)
     release = memory.reserve(size_bytes)
     try:

@@ -1,8 +1,8 @@
 """Limits on the connections of the Kafka listener: their number, their idle time, and the memory that they take.
 
 A request that takes more than one read gets the memory for its whole size at once, so it can always be completed. If
-its user has no room in `queued.max.request.bytes`, the broker stops reading it until there is. A connection whose user
-has no room can still send small requests. Responses that clients do not read are counted in `UnsentResponses`.
+it exceeds its user's share of `queued.max.request.bytes`, the broker stops reading it until it fits. A user whose share
+is used up can still send small requests. Responses that clients do not read are counted in `UnsentResponses`.
 """
 
 from __future__ import annotations
@@ -184,7 +184,7 @@ class ConnectionLimits:
 
     def is_short(self, user: str) -> bool:
         """True if the user may only send small requests now."""
-        return self.requests.total > 0 and (user in self._waiting or self.requests.room(user) <= 0)
+        return self.requests.total > 0 and (user in self._waiting or self.requests.available(user) <= 0)
 
     def held(self, connection: LimitedConnection, complete_bytes: int, unfinished_bytes: int) -> None:
         """Records how much a connection now holds in complete requests, and needs for the one that is arriving."""

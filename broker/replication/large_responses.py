@@ -43,7 +43,7 @@ class LargeResponses:
 
     def free_for(self, user: str) -> int:
         """The size of the largest batch that the user may read now. "": the broker itself, which has no share."""
-        return self.budget.room(user) if user and self.budget.held_by(user) else self.free_bytes
+        return self.budget.available(user) if user and self.budget.held_by(user) else self.free_bytes
 
     def hold(self, key: Hashable, size_bytes: int, disconnect: Callable[[], None], user: str = "") -> None:
         """Counts the memory of a response until `release`. Another call with this key changes its size."""

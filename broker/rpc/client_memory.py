@@ -140,7 +140,7 @@ class GrpcConnection:
 
     def _is_user_full(self) -> bool:
         responses = self._memory.responses
-        return responses.held_by(self.user) > 0 and responses.room(self.user) < COPIES * USUAL_BATCH_BYTES_MAX
+        return responses.held_by(self.user) > 0 and responses.available(self.user) < COPIES * USUAL_BATCH_BYTES_MAX
 
     async def admit(self) -> None:
         """Returns once the connection and its user may have another response with records."""

@@ -251,7 +251,7 @@ class BrokerService(
     ) -> Awaitable[None] | None:
         """If too many batches wait to be prepared, a user with few of them need not wait for the others."""
         unprepared = self.memory.unprepared
-        if unprepared.total > 2 * unprepared.held_by(partitions.owner) and unprepared.room(partitions.owner) > 0:
+        if unprepared.total > 2 * unprepared.held_by(partitions.owner) and unprepared.available(partitions.owner) > 0:
             return None
         batches = map(produce_of, request.partitions)
         capacity = partitions.wait_for_capacity(batches, is_transactional=bool(request.transactional_id))

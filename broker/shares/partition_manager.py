@@ -55,7 +55,7 @@ class SharePartitionManager:
         return (group_id, member_id) in self._members
 
     def open(self, group_id: str, member_id: str, user: str = "") -> ShareMember | ErrorCode:
-        """Closes the member's earlier session first. Returns SHARE_SESSION_LIMIT_REACHED if the user has no room."""
+        """Closes the member's earlier session first. Returns SHARE_SESSION_LIMIT_REACHED beyond the user's share."""
         from .share_member import ShareMember
 
         if (earlier := self._members.get((group_id, member_id))) is not None:

@@ -234,7 +234,7 @@ def test_an_acl_for_a_host_sees_the_http_client_and_ends_a_right(setup: Setup) -
     assert status("10.0.0.8") == 200
 
 
-def test_a_stranger_locks_nobody_out(setup: Setup) -> None:
+def test_failed_logins_from_one_address_do_not_lock_out_another(setup: Setup) -> None:
     user = setup.user("victim")
 
     def status(address: str, password: str) -> int:

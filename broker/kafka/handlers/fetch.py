@@ -25,7 +25,7 @@ from ...replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..context import RequestContext
 from ..route import Deferred, Parts
 from .shared.fetch_request import FLEXIBLE, SESSIONS, TOPIC_IDS, FetchPartition, FetchRequest, read_request
-from .shared.fetch_session import NO_SESSION, Answered
+from .shared.fetch_session import NO_SESSION, Answered, FetchContext
 from .shared.leader_hints import HINTED_ERRORS, LeaderHints
 
 ANY_REPLICA: Final = 11
@@ -38,21 +38,13 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
 
     :raises WireError: the bytes are not a fetch request.
     """
-    version = context.api_version
     broker = context.broker
-    request = read_request(frame, position, version, context.entries_max)
+    request = read_request(frame, position, context.api_version, context.entries_max)
     if request.replica_id >= 0:
         return write_response(
             context, request, ErrorCode.NONE, NO_SESSION, [(each, NOT_READABLE) for each in request.partitions]
         )
-    session = broker.fetch_sessions.context(
-        request,
-        version,
-        broker.clock.monotonic_ms(),
-        context.client.principal,
-        context.entries_max,
-        context.client.owner,
-    )
+    session = session_of(request, context)
     if session.error:
         return write_response(context, request, *session.response(()))
     fetch, unknown = fetch_of(session.partitions, request, context)
@@ -77,6 +69,12 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
         return response(partitions.read(fetch if fetch.max_bytes <= max_bytes else fetch.replace(max_bytes=max_bytes)))
 
     return Deferred(waiting, read_again)
+
+
+def session_of(request: FetchRequest, context: RequestContext) -> FetchContext:
+    """Applies the request to the fetch session of its client."""
+    sessions, client, now_ms = context.broker.fetch_sessions, context.client, context.broker.clock.monotonic_ms()
+    return sessions.context(request, context.api_version, now_ms, client.principal, context.entries_max, client.owner)
 
 
 def fetch_of(
@@ -107,8 +105,8 @@ def fetch_of(
             )
         )
     config = broker.config
-    room_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
-    max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, room_bytes))
+    share_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
+    max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, share_bytes))
     first, throttle = 0, context.throttle
     if throttle is not None:
         first, max_bytes = throttle.first_partition(len(partitions)), throttle.limit_fetch(max_bytes)

@@ -234,7 +234,7 @@ class FetchSessions:
         return ErrorCode.NONE, session_id, answered
 
     def _count(self, session: FetchSession, user: str) -> bool:
-        """False if the user has no room for the session's partitions."""
+        """False if the session's partitions exceed the user's share."""
         self.budget.release(session)
         return self.budget.take(session, user, len(session.partitions))
 

@@ -70,7 +70,7 @@ class ShareSessions:
         return session
 
     def count(self, session: ShareSession) -> bool:
-        """Counts the partitions of a session that has changed. False if its user has no room for them."""
+        """Counts the partitions of a session that has changed. False if they exceed its user's share."""
         self.budget.release(session)
         return self.budget.take(session, session.client.owner, len(session.partitions))
 

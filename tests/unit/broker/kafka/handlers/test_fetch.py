@@ -280,7 +280,7 @@ def test_clients_that_do_not_read_leave_something_for_the_others() -> None:
     for _ in range(20):  # each holds as much as a consumer may get
         unsent.set(Mock(), "ann", min(16 << 20, unsent.bytes_for_one("ann")))
     assert unsent.bytes_for_one("ann") > 1 << 20
-    unsent.set(Mock(), "ann", unsent.room("ann"))
+    unsent.set(Mock(), "ann", unsent.available("ann"))
     assert unsent.bytes_for_one("ann") == 0 and unsent.bytes_for_one("bob") > 8 << 20
 
 
