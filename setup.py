@@ -101,6 +101,7 @@ MODULES = (
     "broker/shares/share_partition",
     "broker/shares/share_reader",
     "broker/shares/snapshot_codec",
+    "broker/shares/state_updates",
     "broker/shares/state_writer",
     "broker/shares/stored_state",
     "client/produce/accumulator",

@@ -38,7 +38,7 @@ class ShareStateRequest(_message.Message):
         one partition, with leader_epoch; the response has state_epoch and snapshot
         """
         WRITE: ShareStateRequest._Kind.ValueType  # 2
-        """with state_epoch, sequence and snapshot"""
+        """with state_epoch, sequence, snapshot and base_sequence"""
         CHECK: ShareStateRequest._Kind.ValueType  # 3
         """one partition, with state_epoch: does it still hold?"""
         START: ShareStateRequest._Kind.ValueType  # 4
@@ -57,7 +57,7 @@ class ShareStateRequest(_message.Message):
     one partition, with leader_epoch; the response has state_epoch and snapshot
     """
     WRITE: ShareStateRequest.Kind.ValueType  # 2
-    """with state_epoch, sequence and snapshot"""
+    """with state_epoch, sequence, snapshot and base_sequence"""
     CHECK: ShareStateRequest.Kind.ValueType  # 3
     """one partition, with state_epoch: does it still hold?"""
     START: ShareStateRequest.Kind.ValueType  # 4
@@ -103,6 +103,7 @@ class SharePartitionRequest(_message.Message):
     SNAPSHOT_FIELD_NUMBER: _builtins.int
     TIMESTAMP_FIELD_NUMBER: _builtins.int
     READ_COMMITTED_FIELD_NUMBER: _builtins.int
+    BASE_SEQUENCE_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_epoch: _builtins.int
@@ -114,6 +115,8 @@ class SharePartitionRequest(_message.Message):
     timestamp: _builtins.int
     """as in ListOffsets: -1 is the end of the log, -2 its start"""
     read_committed: _builtins.bool
+    base_sequence: _builtins.int
+    """if not 0, the snapshot has only the changes since the write with this sequence"""
     def __init__(
         self,
         *,
@@ -125,10 +128,11 @@ class SharePartitionRequest(_message.Message):
         snapshot: _builtins.bytes = ...,
         timestamp: _builtins.int = ...,
         read_committed: _builtins.bool = ...,
+        base_sequence: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["leader_epoch", b"leader_epoch", "partition", b"partition", "read_committed", b"read_committed", "sequence", b"sequence", "snapshot", b"snapshot", "state_epoch", b"state_epoch", "timestamp", b"timestamp", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_sequence", b"base_sequence", "leader_epoch", b"leader_epoch", "partition", b"partition", "read_committed", b"read_committed", "sequence", b"sequence", "snapshot", b"snapshot", "state_epoch", b"state_epoch", "timestamp", b"timestamp", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

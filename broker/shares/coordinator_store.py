@@ -57,7 +57,7 @@ class CoordinatorStore:
         return LoadedState(answer.state_epoch, decode_snapshot(answer.snapshot))
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
-        encoded = [(each.partition, each.state_epoch, each.sequence, encode_snapshot(each.snapshot)) for each in writes]
+        encoded = [(name, epoch, sequence, encode_snapshot(it), base) for name, epoch, sequence, it, base in writes]
         # Each acknowledgement waits for a write. A request to this very broker would cost more than the append.
         errors = await self._write_here(group_id, encoded)
         return errors if _TRY_AGAIN.isdisjoint(errors) else await self._send(group_id, encoded)
@@ -65,8 +65,8 @@ class CoordinatorStore:
     async def _send(self, group_id: str, writes: Sequence[EncodedWrite]) -> list[ErrorCode]:
         await asyncio.sleep(0)  # a write is started eagerly, and the timeout of a request needs a task
         wanted = [
-            partition_request(partition, state_epoch=state_epoch, sequence=sequence, snapshot=snapshot)
-            for partition, state_epoch, sequence, snapshot in writes
+            partition_request(partition, state_epoch=epoch, sequence=sequence, snapshot=snapshot, base_sequence=base)
+            for partition, epoch, sequence, snapshot, base in writes
         ]
         requests = requests_for(ShareStateRequest.WRITE, group_id, wanted)
         calls = (

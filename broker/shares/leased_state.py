@@ -181,7 +181,7 @@ class LeasedState:
         if self.core is None or (found := self.core.next_write()) is None:
             return None
         self._write_began_ms = self._clock.monotonic_ms()
-        sequence, snapshot = found
+        sequence, snapshot, base_sequence = found
         snapshot = Snapshot(
             snapshot.start_offset,
             snapshot.ranges,
@@ -190,7 +190,7 @@ class LeasedState:
             self._wanted_lease_ms,
             self.core.deleted,
         )
-        return StateWrite(self._partition.topic_id_partition, self.state_epoch, sequence, snapshot)
+        return StateWrite(self._partition.topic_id_partition, self.state_epoch, sequence, snapshot, base_sequence)
 
     def written(self, write: StateWrite, error: ErrorCode) -> None:
         if self.core is None or write.state_epoch != self.state_epoch:

@@ -26,7 +26,8 @@ from zlib import crc32
 from ...proto.errors import ErrorCode
 from .delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
 from .record_runs import FINAL, RecordRuns, Run, Status
-from .stored_state import RecordState, Snapshot
+from .state_updates import UpdateChooser
+from .stored_state import RecordState, Snapshot, StateRange
 
 _SHOWN_ATTEMPTS_MAX: Final = 100
 """`Progress` counts higher delivery counts as this one. A reset can store any count, and each needs a list entry."""
@@ -102,6 +103,7 @@ class SharePartition:
         self.dropped = 0  # records that were archived without a dead letter; the caller reports them, and resets it
         self.deleted = snapshot.deleted
         self._records = RecordRuns(snapshot)
+        self._updates = UpdateChooser()
         self._log_start_offset = 0
         self.rules = rules
         self.configure(rules)
@@ -365,6 +367,7 @@ class SharePartition:
 
     def _change(self, run: Run, status: Status) -> None:
         self._records.set(run.first_offset, run.last_offset, status)
+        self._updates.add(StateRange(run.first_offset, run.last_offset, status.state, status.delivery_count))
         self.sequence += 1
 
     def _wake_at(self, due_ms: int) -> None:
@@ -381,7 +384,7 @@ class SharePartition:
 
     def truncate(self, end_offset: int) -> bool:
         """Forgets the offsets from this one on, whose records an unclean election has lost, so that the records that
-        take their place are delivered. Call it before the first `acquire`. True if there were such offsets."""
+        take their place are delivered. Call it before the first `acquire` and write. True if there were any."""
         if end_offset >= self._records.end_offset:
             return False
         self._records.truncate(end_offset)
@@ -393,9 +396,11 @@ class SharePartition:
 
     # --- storing and dead letters ----------------------------------------------------------------------------
 
-    def next_write(self) -> tuple[int, Snapshot] | None:
-        """The sequence and the snapshot to store, with all changes so far; None if all are stored."""
-        return None if self.sequence == self.stored_sequence else (self.sequence, self._records.snapshot())
+    def next_write(self) -> tuple[int, Snapshot, int] | None:
+        """The last three fields of a `StateWrite` with all changes so far; None if all are stored."""
+        if self.sequence == self.stored_sequence:
+            return None
+        return self._updates.next_write(self._records, self.sequence, self.stored_sequence)
 
     def store_again(self) -> None:
         """Forces a write even though no record has changed."""

@@ -55,15 +55,16 @@ class LoadedState(NamedTuple):
 
 
 class StateWrite(NamedTuple):
-    """Replaces the stored snapshot, unless one with a higher `sequence` of the same state epoch has done so."""
+    """Replaces or updates the stored snapshot, unless a write with a higher `sequence` of its state epoch has come."""
 
     partition: TopicIdPartition
     state_epoch: int
     sequence: int
     snapshot: Snapshot
+    base_sequence: int = 0  # if not 0, `snapshot` is an update of the write with this sequence (`state_updates.py`)
 
 
-EncodedWrite = tuple[TopicIdPartition, int, int, bytes]
+EncodedWrite = tuple[TopicIdPartition, int, int, bytes, int]
 """A `StateWrite` with an encoded snapshot, as a coordinator takes it."""
 
 
@@ -81,7 +82,7 @@ class StateStore(Protocol):
         """The committed state, with a new state epoch that fences every earlier one."""
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
-        """One error code for each write; NONE once all in-sync replicas have it. It is safe to retry.
+        """One error code for each partition's write; NONE once all in-sync replicas have it. It is safe to retry.
 
         It has no task of its own before its first wait (`start_eagerly`).
         """

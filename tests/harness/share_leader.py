@@ -19,6 +19,7 @@ from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.partition_manager import SharePartitionManager
 from klamm.broker.shares.share_member import ShareMember
+from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
 from klamm.cluster.group_settings import GroupSettings
 from klamm.cluster.security.authorization import Authorization
@@ -60,7 +61,12 @@ class MemoryStore:
         errors = [self._error(each.partition, each.state_epoch) for each in writes]
         for write, error in zip(writes, errors, strict=True):
             if not error:  # without the leader epoch, so that no load waits for the lease of an earlier leader
-                self.snapshots[write.partition] = Snapshot(*write.snapshot[:2], lease_ms=write.snapshot.lease_ms)
+                new = (
+                    updated(self.snapshots[write.partition], [write.snapshot])
+                    if write.base_sequence
+                    else write.snapshot
+                )
+                self.snapshots[write.partition] = Snapshot(*new[:2], lease_ms=new.lease_ms)
         return errors
 
     async def check(self, group_id: str, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:

@@ -58,7 +58,7 @@ class OffsetAdmin:
         shard, stored, topics = found[0], found[2].stored, found[0].context.factory.topics
         named = _named(stored, topics)
         wanted = sorted(named) if partitions is None else partitions
-        states = {named[each]: stored.partitions[named[each]].state for each in wanted if each in named}
+        states = {named[each]: stored.partitions[named[each]].current_state() for each in wanted if each in named}
         snapshots = {partition: state for partition, state in states.items() if isinstance(state, bytes)}
         if error := await confirmed(shard, stored):
             return DescribedOffsets(error, error.message)

@@ -15,7 +15,7 @@ from ...coordination.batches import batch_size_bytes
 from ...coordination.effects import StateRecord
 from ..shard import GroupShard
 from .stored_partitions import Changes, StoredPartitions
-from .stored_records import StoredPartition, stored_record
+from .stored_records import StoredPartition
 
 logger = logging.getLogger(__name__)
 
@@ -31,7 +31,7 @@ def append(
     After an error, only the batches before the refused one count. Call it from a task, not from an append's callback.
     """
     refusal = ErrorCode.NONE
-    pieces = list(_pieces(stored.group_id, changes, min(BATCH_BYTES, shard.log.max_batch_bytes)))
+    pieces = list(_pieces(stored, changes, min(BATCH_BYTES, shard.log.max_batch_bytes)))
 
     def done(is_last: bool, error: ErrorCode, in_log: bool) -> None:
         nonlocal refusal
@@ -61,18 +61,19 @@ async def commit(shard: GroupShard, stored: StoredPartitions, changes: Changes) 
         shard.waiters.end(ticket)
 
 
-def _pieces(group_id: str, changes: Changes, bytes_max: int) -> Iterator[tuple[list[StateRecord], Changes]]:
+def _pieces(stored: StoredPartitions, changes: Changes, bytes_max: int) -> Iterator[tuple[list[StateRecord], Changes]]:
     records: list[StateRecord] = []
     piece: dict[TopicIdPartition, StoredPartition | None] = {}
     size = 0
-    for partition, stored in changes.items():
-        record = stored_record(group_id, partition, stored)
-        more = batch_size_bytes((record,))
-        if piece and size + more > bytes_max:
-            yield records, piece
-            records, piece, size = [], {}, 0
-        records.append(record)
-        piece[partition] = stored
-        size += more
-    if piece:
+    for partition, new in changes.items():
+        for number, record in enumerate(stored.records(partition, new)):
+            more = batch_size_bytes((record,))
+            if records and size + more > bytes_max:
+                yield records, piece
+                records, piece, size = [], {}, 0
+            records.append(record)
+            if number == 0:
+                piece[partition] = new
+            size += more
+    if records:
         yield records, piece

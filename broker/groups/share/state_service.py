@@ -46,7 +46,10 @@ class StateService:
         if problem := _problem(request):
             return ShareStateResponse(problem=problem)
         if request.kind == ShareStateRequest.WRITE:
-            writes = [(partition_of(it), it.state_epoch, it.sequence, it.snapshot) for it in request.partitions]
+            writes = [
+                (partition_of(it), it.state_epoch, it.sequence, it.snapshot, it.base_sequence)
+                for it in request.partitions
+            ]
             errors = await self._groups.write_share_state(request.group_id, writes)
             return ShareStateResponse(partitions=[SharePartitionResponse(error_code=error) for error in errors])
         answer = self._answers.get(request.kind)

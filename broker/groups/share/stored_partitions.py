@@ -6,6 +6,7 @@ and stores where the group begins before a heartbeat with a new topic reaches th
 
     a load      takes a new state epoch, unless a later leader has loaded
     a write     needs that state epoch, and replaces only the snapshots of earlier writes
+    an update   also needs the write that it follows to be the last one
     a reset     ends the state epoch
 """
 
@@ -32,6 +33,7 @@ from .stored_records import (
     parse_stored_key,
     parse_stored_value,
     stored_record,
+    update_key,
 )
 
 logger = logging.getLogger(__name__)
@@ -70,8 +72,14 @@ class StoredPartitions:
             else:
                 self.partitions[partition] = stored
 
+    def records(self, partition: TopicIdPartition, new: StoredPartition | None) -> list[StateRecord]:
+        """The record of a change, and then the tombstones of the updates that it replaces."""
+        record, old = stored_record(self.group_id, partition, new), self.partitions.get(partition)
+        replaced = 0 if old is None or (new is not None and new.updates) else len(old.updates)
+        return [record, *(StateRecord(update_key(record.key, number + 1), None) for number in range(replaced))]
+
     def tombstones(self) -> list[StateRecord]:
-        return [stored_record(self.group_id, partition, None) for partition in self.partitions]
+        return [record for partition in self.partitions for record in self.records(partition, None)]
 
     # --- where the group begins ---
 
@@ -135,10 +143,10 @@ class StoredPartitions:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         if leader_epoch < stored.leader_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
-        state = stored.state
+        state = stored.current_state()
         if isinstance(state, bytes) and stored.state_epoch != NONE_ID and leader_epoch > stored.leader_epoch:
             state = used_by(state, stored.leader_epoch)  # that leader has written nothing, but it may still deliver
-        return stored._replace(state=state, leader_epoch=leader_epoch, state_epoch=state_epoch, sequence=NONE_ID)
+        return StoredPartition(state, stored.partition_count, leader_epoch, state_epoch, NONE_ID, stored.is_at_latest)
 
     def check(self, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:
         """NONE if the holder of this state epoch may write."""
@@ -152,15 +160,19 @@ class StoredPartitions:
         """The error of each write, and what they change together."""
         errors: list[ErrorCode] = []
         changes: dict[TopicIdPartition, StoredPartition] = {}
-        for partition, state_epoch, sequence, snapshot in writes:
-            errors.append(error := self.check(partition, state_epoch))
-            if error is ErrorCode.NONE:
-                last = changes.get(partition) or self.partitions[partition]
-                if sequence > last.sequence:
+        for partition, state_epoch, sequence, snapshot, base_sequence in writes:
+            error = self.check(partition, state_epoch)
+            if error is ErrorCode.NONE and sequence > (last := self.partitions[partition]).sequence:
+                if not base_sequence:
                     is_at_latest = last.is_at_latest and _has_same_records(last.state, snapshot)
                     changes[partition] = StoredPartition(
                         snapshot, last.partition_count, last.leader_epoch, state_epoch, sequence, is_at_latest
                     )
+                elif base_sequence == last.sequence:
+                    changes[partition] = _with_update(last, sequence, snapshot)
+                else:  # an unclean election or damage has lost a confirmed write, so the leader must load again
+                    error = ErrorCode.FENCED_STATE_EPOCH
+            errors.append(error)
         return errors, changes
 
     # --- operators ---
@@ -171,6 +183,10 @@ class StoredPartitions:
         if stored is None:
             return StoredPartition(snapshot, topic.partition_count)
         return StoredPartition(snapshot, stored.partition_count, stored.leader_epoch)
+
+
+def _with_update(stored: StoredPartition, sequence: int, update: bytes) -> StoredPartition:
+    return stored._replace(sequence=sequence, is_at_latest=False, updates=(*stored.updates, update))
 
 
 def _has_same_records(state: bytes | OpenStart, snapshot: bytes) -> bool:
@@ -206,7 +222,9 @@ class StoredReplay:
         groups: dict[str, StoredPartitions] = {}
         for key, value in self._values.items():
             try:
-                (group_id, partition), stored = parse_stored_key(key), parse_stored_value(value)
+                if (name := parse_stored_key(key)) is None:
+                    continue
+                (group_id, partition), stored = name, self._with_updates(key, parse_stored_value(value))
             except WireError as error:
                 logger.warning("share_partition_skipped partition=%s reason=%s", self._name, error)
                 continue
@@ -214,3 +232,13 @@ class StoredReplay:
                 groups[group_id] = StoredPartitions(group_id)
             groups[group_id].partitions[partition] = stored
         return groups
+
+    def _with_updates(self, key: bytes, stored: StoredPartition) -> StoredPartition:
+        """Updates from before the snapshot remain if the append of their tombstones has failed."""
+        while (value := self._values.get(update_key(key, len(stored.updates) + 1))) is not None:
+            update = parse_stored_value(value)
+            is_later = update.state_epoch == stored.state_epoch and update.sequence > stored.sequence
+            if not is_later or isinstance(update.state, OpenStart):
+                break
+            stored = _with_update(stored, update.sequence, update.state)
+        return stored

@@ -1,10 +1,11 @@
-"""The record of one share partition in __consumer_offsets. Pure.
+"""The records of one share partition in __consumer_offsets. Pure.
 
-Each record holds the whole state of its partition, so compaction may drop all but the last one. Kafka has no such
-record, and its tools skip the key's version.
+One record holds a snapshot, and each update since then has a numbered key of its own. So compaction may drop all but
+the last record of each key. The next snapshot deletes the updates. Kafka has no such records, and its tools skip the
+key's version.
 
-    key     version, group id, topic id, partition
-    value   version, state epoch, leader epoch, sequence, partition count, flags, then a snapshot or an open start
+    key     version, group id, topic id, partition, and for an update its number from 1 on
+    value   version, state epoch, leader epoch, sequence, partition count, flags, then a snapshot, update or open start
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from typing import Final, NamedTuple
 from ....proto.identifiers import NONE_ID, TopicIdPartition
 from ....proto.kafka_types import WireError, encoded_string
 from ...coordination.effects import StateRecord
-from ...shares.snapshot_codec import check_snapshot
+from ...shares.snapshot_codec import check_snapshot, decode_snapshot, encode_snapshot
+from ...shares.state_updates import updated
 from ..records import parse_topic_id, record_reader
 
 KEY_PREFIX: Final = struct.pack(">h", 1000)
@@ -23,6 +25,7 @@ KEY_PREFIX: Final = struct.pack(">h", 1000)
 
 _VALUE_VERSION: Final = 0
 _PARTITION: Final = struct.Struct(">16si")
+_UPDATE_NUMBER: Final = struct.Struct(">I")
 _HEAD: Final = struct.Struct(">hqiqiB")
 _OPEN_START: Final = struct.Struct(">qi?")
 _IS_OPEN: Final = 1
@@ -47,26 +50,40 @@ class StoredPartition(NamedTuple):
     state_epoch: int = NONE_ID  # of that load; NONE_ID: nobody may write
     sequence: int = NONE_ID  # of the last write in this state epoch
     is_at_latest: bool = False  # it is still where `share.auto.offset.reset=latest` has put it
+    updates: tuple[bytes, ...] = ()  # encoded; they came after `state`, in this state epoch
+
+    def current_state(self) -> bytes | OpenStart:
+        """The state with its updates."""
+        if not self.updates or isinstance(self.state, OpenStart):
+            return self.state
+        return encode_snapshot(updated(decode_snapshot(self.state), [decode_snapshot(it) for it in self.updates]))
 
 
 def stored_record(group_id: str, partition: TopicIdPartition, stored: StoredPartition | None) -> StateRecord:
-    """The record, or with None the tombstone."""
+    """The record of the last update if there is one, else that of the state, or with None its tombstone."""
     key = KEY_PREFIX + encoded_string(group_id) + _PARTITION.pack(partition.topic_id.bytes, partition.partition)
     if stored is None:
         return StateRecord(key, None)
-    state, partition_count, leader_epoch, state_epoch, sequence, is_at_latest = stored
+    state, partition_count, leader_epoch, state_epoch, sequence, is_at_latest, updates = stored
+    if updates:
+        key, state = update_key(key, len(updates)), updates[-1]
     flags = _IS_OPEN * isinstance(state, OpenStart) | _IS_AT_LATEST * is_at_latest
     head = _HEAD.pack(_VALUE_VERSION, state_epoch, leader_epoch, sequence, partition_count, flags)
     return StateRecord(key, head + (state if isinstance(state, bytes) else _OPEN_START.pack(*state)))
 
 
-def parse_stored_key(key: bytes) -> tuple[str, TopicIdPartition]:
-    """The group and the partition of a key that begins with `KEY_PREFIX`. :raises WireError:"""
+def update_key(key: bytes, number: int) -> bytes:
+    """`key` is that of the snapshot."""
+    return key + _UPDATE_NUMBER.pack(number)
+
+
+def parse_stored_key(key: bytes) -> tuple[str, TopicIdPartition] | None:
+    """The group and the partition of a key that begins with `KEY_PREFIX`; None for an update. :raises WireError:"""
     reader = record_reader(key)
     reader.int16()
     group_id = reader.string()
     topic_id, number = reader.unpack(_PARTITION)
-    return group_id, TopicIdPartition(parse_topic_id(topic_id), number)
+    return None if reader.remaining else (group_id, TopicIdPartition(parse_topic_id(topic_id), number))
 
 
 def is_known_stored_value(value: bytes) -> bool:

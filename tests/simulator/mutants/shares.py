@@ -6,7 +6,7 @@ from typing import Final
 
 from klamm.broker.groups.share import state_keeper
 from klamm.broker.groups.share.state_keeper import StateKeeper
-from klamm.broker.groups.share.stored_partitions import StoredPartitions
+from klamm.broker.groups.share.stored_partitions import StoredPartitions, StoredReplay
 from klamm.broker.shares import leased_state, share_reader
 from klamm.broker.shares.dead_letter_writer import DeadLetterWriter
 from klamm.broker.shares.leased_state import LeasedState
@@ -103,7 +103,18 @@ MUTANTS: Final = (
         "The coordinator stores snapshots in the order of their arrival.",
         "A request that was given up may still arrive.",
         ("S5", "S2"),
-        rewrite(StoredPartitions, "written", ("if sequence > last.sequence:", "if True:")),
+        rewrite(
+            StoredPartitions,
+            "written",
+            ("sequence > (last := self.partitions[partition]).sequence", "(last := self.partitions[partition])"),
+        ),
+    ),
+    _mutant(
+        "new_coordinator_forgets_updates",
+        "A coordinator loads the last snapshot of a partition without the updates after it.",
+        "Records whose accepts were confirmed are delivered again.",
+        ("S5", "S2"),
+        rewrite(StoredReplay, "_with_updates", ("if not is_later or", "if True or")),
     ),
     _mutant(
         "old_state_epoch_may_write",

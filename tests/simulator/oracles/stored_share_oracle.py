@@ -7,10 +7,13 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from klamm.broker.shares import state_updates
+from klamm.broker.shares.leased_state import LeasedState
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateStore, StateWrite
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, TopicIdPartition
 from simulator.oracles.breach import Report
+from simulator.oracles.hooks import Hooks
 
 _Version = tuple[int, float]
 """State epoch and sequence."""
@@ -28,9 +31,17 @@ class _History:
 class StoredShareOracle:
     """Of one group. Partitions are known by their numbers."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, hooks: Hooks, report: Report) -> None:
         self.report = report
         self.histories: defaultdict[int, _History] = defaultdict(_History)
+        self.meant: dict[StateWrite, Snapshot] = {}  # the leader's entire state at each write, which may be an update
+        hooks.after(LeasedState, "next_write", self._began_write)
+        # The snapshots of this world are so small that no update would follow them.
+        hooks.around(state_updates, "updates_after", lambda original, snapshot: original(snapshot) + 4)
+
+    def _began_write(self, write: StateWrite | None, state: LeasedState, _: object) -> None:
+        if write is not None and state.core is not None:
+            self.meant[write] = state.core._records.snapshot()
 
     def watching(self, store: StateStore) -> StateStore:
         return _WatchedStore(store, self)
@@ -92,10 +103,11 @@ class _WatchedStore:
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
         befores = [self._now(write.partition) for write in writes]
-        for partition, state_epoch, sequence, snapshot in writes:
+        meant = [write._replace(snapshot=self._oracle.meant[write]) for write in writes]
+        for partition, state_epoch, sequence, snapshot, _ in meant:
             self._oracle.histories[partition.partition].sent.append(((state_epoch, sequence), snapshot))
         errors = await self._store.write(group_id, writes)
-        for before, write, error in zip(befores, writes, errors, strict=True):
+        for before, write, error in zip(befores, meant, errors, strict=True):
             if not error:
                 self._oracle.written(before, write)
         return errors

@@ -68,7 +68,7 @@ class ShareWorld(TransactionWorld):
         self.is_from_earliest = random.random() < 0.5
         self.late_requests = choice((0.0, 0.0, 0.1))  # how many requests between brokers come late for certain
         self.oracle = ShareOracle(self.hooks, self.report, self.rules, VirtualClock(loop).monotonic_ms)
-        self.stored = StoredShareOracle(self.report)
+        self.stored = StoredShareOracle(self.hooks, self.report)
         self.members: dict[asyncio.Task[None], Member] = {}
         self.stopped_members: list[Member] = []
         self.required_from: dict[int, int] = {}  # by partition: from this offset on, no record may be skipped

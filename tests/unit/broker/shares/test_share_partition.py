@@ -16,6 +16,7 @@ from klamm.broker.shares.share_partition import (
     SharePartition,
     backoff_ms,
 )
+from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.proto.errors import ErrorCode
 
@@ -36,11 +37,13 @@ class Queue:
         self.machine = SharePartition(self.snapshot, DeliveryRules(**rules))
         self.now_ms = 0
         self.stores = True
+        self.written_ranges = 0
 
     def store(self) -> Snapshot:
         if self.stores and (write := self.machine.next_write()) is not None:
             self.machine.stored(write[0])
-            self.snapshot = write[1]
+            self.snapshot = updated(self.snapshot, [write[1]]) if write[2] else write[1]
+            self.written_ranges += len(write[1].ranges)
         return self.snapshot
 
     def take(self, member_id: str = "a", max_records: int = 100, **more: bool) -> list[AcquiredRange]:
@@ -146,6 +149,28 @@ def test_s4_nothing_follows_from_a_change_before_it_is_stored() -> None:
         [(0, 0, 2)],
         [DeadLetterRange(1, 1, 1, "no such user")],
     )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("waiting", [10, 1_000])
+def test_the_size_of_writes_does_not_grow_with_the_records_that_wait(waiting: int) -> None:
+    queue = Queue(retry_backoff_ms=1_000)
+    for offset in range(2 * waiting + 1_000):
+        assert queue.take(max_records=1, is_strict=True) == [(offset, offset, 1)]
+        queue.say(RELEASE if offset % 2 and offset < 2 * waiting else ACCEPT, offset, offset)
+    assert queue.written_ranges < 10 * (2 * waiting + 1_000)
+    assert queue.store() == queue.machine._records.snapshot()
+
+
+def test_an_update_follows_only_a_confirmed_write() -> None:
+    queue = Queue()
+    queue.take()
+    for offset in range(1, 100, 2):
+        queue.say(ACCEPT, offset, offset)
+    queue.store()
+    queue.say(ACCEPT, 50, 50)
+    assert queue.machine.next_write() == (51, Snapshot(0, (StateRange(50, 50, RecordState.ARCHIVED, 0),)), 50)
+    assert queue.machine.next_write() == (51, queue.machine._records.snapshot(), 0)
 
 
 def test_the_pause_doubles_up_to_its_limit() -> None:

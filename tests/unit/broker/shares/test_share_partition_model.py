@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType
 from klamm.broker.shares.share_partition import DeliveryRules, Demand, LogSlice, SharePartition
+from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import RecordState, Snapshot
 from klamm.proto.errors import ErrorCode
 
@@ -109,7 +110,8 @@ class Comparison:
     def store(self) -> None:
         if (write := self.machine.next_write()) is not None:
             self.machine.stored(write[0])
-            self.stored = write[1], self.as_stored()
+            self.stored = updated(self.stored[0], [write[1]]) if write[2] else write[1], self.as_stored()
+            assert self.stored[0] == self.machine._records.snapshot()
         for record in self.records.values():
             record.is_stored = True
 

@@ -116,8 +116,9 @@ class World(CoordinatorUnderTest):
         assert isinstance(loaded, LoadedState), loaded
         return loaded
 
-    async def write(self, loaded: LoadedState, sequence: int, snapshot: Snapshot) -> ErrorCode:
-        return (await self.store.write("g", [StateWrite(self.partition(), loaded.state_epoch, sequence, snapshot)]))[0]
+    async def write(self, loaded: LoadedState, sequence: int, snapshot: Snapshot, base_sequence: int = 0) -> ErrorCode:
+        write = StateWrite(self.partition(), loaded.state_epoch, sequence, snapshot, base_sequence)
+        return (await self.store.write("g", [write]))[0]
 
     async def reset(self, snapshot: Snapshot, number: int = 0) -> ErrorCode:
         result = await self.admin.alter("g", [PartitionReset("t", number, snapshot)])
@@ -333,6 +334,43 @@ def test_no_late_write_or_load_takes_the_state_back() -> None:
         assert await world.store.load("g", world.partition(), LeaderEpoch(1)) is ErrorCode.FENCED_LEADER_EPOCH
         assert await world.write(second, 0, Snapshot(7)) is NONE
         assert await world.starts() == {"t0": 7, "t1": 100}
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("end", ["load", "snapshot", "snapshot without tombstones", "reset", "delete group"])
+def test_updates_outlive_repeats_moves_and_compaction_and_end_with_their_snapshot(end: str) -> None:
+    async def scenario(world: World) -> None:
+        assert await world.join() is NONE
+        await world.leave()
+        loaded, records, ranges = await world.load(), world.records(), with_ranges(40).ranges
+        assert await world.write(loaded, 1, Snapshot(0)) is NONE
+        for sequence, changed in enumerate(ranges, 2):
+            for _ in range(2):
+                assert await world.write(loaded, sequence, Snapshot(0, (changed,)), sequence - 1) is NONE
+            if sequence % 10 == 0:
+                await world.move()
+        assert await world.write(loaded, 50, Snapshot(99), 49) is FENCED  # it follows a write that is lost
+        assert (await world.admin.describe("g", None)).partitions[0].snapshot == Snapshot(0, ranges)
+        world.log.max_batch_bytes = 1_000
+        if end == "delete group":
+            assert (await world.coordinator.delete_groups(["g"]), world.records()) == ([NONE], 0)
+            return
+        if end == "load":
+            assert (await world.load()).snapshot == Snapshot(0, ranges)
+        elif end == "reset":
+            assert await world.reset(Snapshot(7)) is NONE
+        else:
+            with pytest.MonkeyPatch.context() as patch:
+                if end == "snapshot without tombstones":
+                    patch.setattr(
+                        stored_partitions.StoredPartitions, "records", lambda _, *it: [stored_record("g", *it)]
+                    )
+                    records += len(ranges)
+                assert await world.write(loaded, 50, Snapshot(7)) is NONE
+        await world.move()
+        assert world.records() == records
+        assert (await world.load()).snapshot[:2] == ((0, ranges) if end == "load" else (7, ()))
 
     run(scenario)
 
