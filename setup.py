@@ -93,6 +93,7 @@ MODULES = (
     "broker/shares/cut_batches",
     "broker/shares/delivery",
     "broker/shares/fetch_builder",
+    "broker/shares/isolation",
     "broker/shares/leased_state",
     "broker/shares/led_partition",
     "broker/shares/partition_manager",

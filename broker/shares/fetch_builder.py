@@ -20,15 +20,20 @@ EMPTY_READS_MAX: Final = 8
 class ShareFetchBuilder:
     """Builds one response. The caller must not await anything while it uses the builder."""
 
-    def __init__(self, member_id: str, limits: FetchLimits, holds_suspect: bool, now_ms: int) -> None:
-        self._demand = Demand(member_id, limits.max_records, limits.is_strict, False, holds_suspect)
+    def __init__(self, member_id: str, limits: FetchLimits, held: int, load: float, now_ms: int) -> None:
+        self._demand = Demand(member_id, limits.max_records, limits.is_strict, held, load)
         self._left_bytes = limits.max_bytes
         self._now_ms = now_ms
         self.size_bytes = 0
 
     @property
+    def held(self) -> int:
+        """How many records the member holds with this response."""
+        return self._demand.held
+
+    @property
     def is_full(self) -> bool:
-        return self._demand.max_records < 1 or (self._demand.response_has_records and self._left_bytes <= 0)
+        return self._demand.max_records < 1 or (self.size_bytes > 0 and self._left_bytes <= 0)
 
     def finds(self, partitions: Sequence[LedPartition], min_bytes: int) -> bool:
         """True if these partitions have this many bytes for the member. Acquires nothing."""
@@ -50,17 +55,16 @@ class ShareFetchBuilder:
             demand, core = self._demand, led.state.core
             assert core is not None
             count = min(demand.max_records, core.rules.max_record_locks)
-            read = led.reader.read(offset, count, self._left_bytes, min_one_batch=not demand.response_has_records)
+            read = led.reader.read(offset, count, self._left_bytes, min_one_batch=not self.size_bytes)
             if read is None or isinstance(read, ErrorCode):
                 error = read or error
-                if read is None and demand.response_has_records:
+                if read is None and self.size_bytes:
                     self._left_bytes = 0  # or each further partition would read a batch that does not fit
                 break
             if acquired := core.acquire(demand, read.offsets, self._now_ms):
                 _extend(ranges, acquired)
-                batches += self._count(
-                    acquired, led.reader.batches_for(read, acquired), core.is_delivered_alone(acquired[0])
-                )
+                batches += self._count(led.reader.batches_for(read, acquired))
+                self._demand = core.remaining(demand, acquired)
             else:
                 reads_left -= 1
             led.changed()
@@ -68,13 +72,10 @@ class ShareFetchBuilder:
             return Acquisition(led.name, ErrorCode.NONE, b"".join(batches), tuple(ranges))
         return Acquisition(led.name, error) if error else None
 
-    def _count(self, acquired: Sequence[AcquiredRange], batches: list[Buffer], is_alone: bool) -> list[Buffer]:
+    def _count(self, batches: list[Buffer]) -> list[Buffer]:
         size_bytes = sum(map(len, batches))
         self.size_bytes += size_bytes
         self._left_bytes -= size_bytes
-        demand = self._demand
-        left = 0 if is_alone else demand.max_records - sum(last - first + 1 for first, last, _ in acquired)
-        self._demand = Demand(demand.member_id, left, demand.is_strict, True, demand.holds_suspect)
         return batches
 
 

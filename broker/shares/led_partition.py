@@ -35,7 +35,8 @@ _MEMORY_RETRY_MS: Final = 100
 class AttachedMember(Protocol):
     """A member that reads the partition. `ShareMember` implements it."""
 
-    held_suspect: bool
+    held: int
+    load: float
     on_expired: Callable[[str, int], None]
 
     @property
@@ -136,7 +137,7 @@ class LedPartition:
         del self.members[member]
         self.waiting.pop(member, None)
         if self.state.core is not None:
-            self.state.core.release(member.member_id, self._context.clock.monotonic_ms())
+            self.state.core.release(member.member_id, self._context.clock.monotonic_ms(), member.held)
         self.changed()
 
     def line_up(self, member: AttachedMember) -> None:
@@ -153,8 +154,8 @@ class LedPartition:
         if core is None or core.has_acquired_all(end_offset):
             return None
         core.advance_log_start(self.partition.log.log_start_offset)
-        offset = core.next_offset(demand, now_ms)
-        if offset is None or offset >= end_offset or not self.state.is_leased(self._leader, now_ms):
+        offset = core.next_offset(demand, end_offset, now_ms)
+        if offset is None or not self.state.is_leased(self._leader, now_ms):
             return None
         return offset
 
@@ -238,7 +239,7 @@ class LedPartition:
         has_news, now_ms = True, self._context.clock.monotonic_ms()
         for member in tuple(self.waiting):
             has_news = has_news and (bool(self.state.error) or self.next_offset(_ANYBODY, now_ms) is not None)
-            if has_news or member.held_suspect:  # its end here lets the member take one of another partition
+            if has_news or member.load:  # the end of a suspect here makes room for those of other partitions
                 member.retry()
 
     def _settle(self) -> None:
@@ -247,10 +248,11 @@ class LedPartition:
         self._settling = None
         now_ms = self._context.clock.monotonic_ms()
         if self.state.core is not None:
-            if overdue := self.state.core.overdue_members(now_ms):
-                for member in (each for each in self.members if each.member_id in overdue):
-                    member.on_expired(self.partition.topic, member.lock_duration_ms)
-            self._context.expired_locks += self.state.core.expire(now_ms)
+            overdue, held = self.state.core.overdue_members(now_ms), {}
+            for member in (each for each in self.members if each.member_id in overdue) if overdue else ():
+                member.on_expired(self.partition.topic, member.lock_duration_ms)
+                held[member.member_id] = member.held
+            self._context.expired_locks += self.state.core.expire(now_ms, held)
         self._serve()
         self._write()
         self._write_dead_letters()

@@ -6,7 +6,7 @@ It holds no rule on which state follows which; those are in `share_partition.py`
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -28,6 +28,7 @@ class Status(NamedTuple):
     is_suspect: bool = False  # their last delivery ended without an acknowledgement
     sequence: int = 0  # the write that must be stored before anything follows from this state
     reason: str = ""  # ARCHIVING: the reason that the member gave
+    weight: float = 0.0  # the part of a response that each of them fills; 0 or a power of two, so that sums are exact
 
 
 UNDELIVERED: Final = Status(RecordState.AVAILABLE)
@@ -54,9 +55,10 @@ class RecordRuns:
         self.start_offset = self.end_offset = snapshot.start_offset
         self.runs: list[Run] = []
         self.counts = [0] * len(RecordState)  # how many records of the runs have each state
-        # Thousands of runs may be in retry backoff. These two indexes let a fetch skip them.
+        # Thousands of runs may wait. These indexes let a fetch or an acknowledgement skip them.
         self._acquired: list[Run] = []
-        self._awake: list[Run] = []  # available, and due by `_woken_ms`
+        self._archiving: list[Run] = []
+        self._awake: tuple[list[Run], list[Run]] = [], []  # available and due by `_woken_ms`: without weight, and with
         self._paused: list[Run] = []  # the other available ones, by the ends of their pauses
         self._woken_ms = 0
         for first_offset, last_offset, state, delivery_count in snapshot.ranges:
@@ -84,18 +86,20 @@ class RecordRuns:
         """The runs in this state that pass the test."""
         if not self.counts[state]:
             return []
-        runs = self._acquired if state is RecordState.ACQUIRED else self.runs
+        runs = {RecordState.ACQUIRED: self._acquired, RecordState.ARCHIVING: self._archiving}.get(state, self.runs)
         return [run for run in runs if run.status.state is state and test(run.status)]
 
-    def awake(self, now_ms: int) -> Sequence[Run]:
-        """The available runs whose pauses have ended by the latest time given so far, ascending. Valid until `set`."""
+    def awake(self, now_ms: int, is_weighted: bool, offset: int = 0) -> Iterator[Run]:
+        """The available runs whose pauses have ended by the latest time given so far, ascending from the one that has
+        this offset. Valid until `set`."""
         if now_ms > self._woken_ms:
             self._woken_ms = now_ms
             count = bisect_right(self._paused, now_ms, key=_DUE_MS)
             for run in self._paused[:count]:
-                insort(self._awake, run, key=_BY_OFFSET)
+                insort(self._awake[run.status.weight > 0], run, key=_BY_OFFSET)
             del self._paused[:count]
-        return self._awake
+        runs = self._awake[is_weighted]
+        return map(runs.__getitem__, range(bisect_left(runs, offset, key=_LAST_OFFSET), len(runs)))
 
     def next_paused(self) -> Sequence[Run]:
         """The run that will be `awake` next, if there is one."""
@@ -161,7 +165,10 @@ class RecordRuns:
     def _listing(self, status: Status) -> tuple[list[Run], Callable[[Run], Any]] | None:
         """The second list that has the runs with this status, and its order."""
         if status.state is RecordState.AVAILABLE:
-            return (self._paused, _BY_TIME) if status.due_ms > self._woken_ms else (self._awake, _BY_OFFSET)
+            is_paused = status.due_ms > self._woken_ms
+            return (self._paused, _BY_TIME) if is_paused else (self._awake[status.weight > 0], _BY_OFFSET)
+        if status.state is RecordState.ARCHIVING:
+            return self._archiving, _BY_OFFSET
         return (self._acquired, _BY_OFFSET) if status.state is RecordState.ACQUIRED else None
 
     def _index_of(self, offset: int) -> int:

@@ -55,7 +55,7 @@ class ShareMember:
         self._on_close: Callable[[], None] | None = None
         self.group_id: Final = group_id
         self.member_id: Final = member_id
-        self.held_suspect = False  # when it last looked for records; see `SharePartition.holds_suspect`
+        self.held, self.load = 0, 0.0  # as in `Demand`: after its last look for records, and before it
         self.is_closed = False
         self.on_expired: Callable[[str, int], None] = lambda topic, lock_ms: None
         """Called when locks of this member expire."""
@@ -157,12 +157,14 @@ class ShareMember:
         errors = {name: error for name, it in found.items() if (error := _error_of(it))}
         usable = [it for it in found.values() if isinstance(it, LedPartition)]
         cores = (led.state.core for led in self._attached.values())
-        self.held_suspect = any(core is not None and core.holds_suspect(self.member_id) for core in cores)
+        holdings = [core.holding(self.member_id) for core in cores if core is not None]
+        self.held, self.load = sum(count for count, _ in holdings), sum((load for _, load in holdings), 0.0)
         self._active_ms = now_ms = self._context.clock.monotonic_ms()
-        builder = ShareFetchBuilder(self.member_id, limits, self.held_suspect, now_ms)
+        builder = ShareFetchBuilder(self.member_id, limits, self.held, self.load, now_ms)
         got: list[Acquisition] = []
         if is_last_try or limits.min_bytes <= 1 or builder.finds(usable, limits.min_bytes):
             got = self._fill(builder, usable)
+            self.held = builder.held
             self._context.count_response(builder.size_bytes)
         errors |= {each.partition: each.error for each in got if each.error}
         got = [each for each in got if not each.error]
@@ -248,7 +250,7 @@ class ShareMember:
         self.end_wait()
         for led in self._attached.values():
             if led.state.core is not None:
-                led.state.core.release(self.member_id, self._context.clock.monotonic_ms(), is_orderly=True)
+                led.state.core.release(self.member_id, self._context.clock.monotonic_ms())
         self.close()
 
     def close(self) -> None:

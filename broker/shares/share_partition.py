@@ -18,14 +18,15 @@ lets waiting members try again.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import pairwise
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, pairwise
 from typing import Final, NamedTuple
 from zlib import crc32
 
 from ...proto.errors import ErrorCode
 from .delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
-from .record_runs import FINAL, RecordRuns, Run, Status
+from .isolation import load_of, weight_after_crash, weight_of
+from .record_runs import FINAL, UNDELIVERED, RecordRuns, Run, Status
 from .state_updates import UpdateChooser
 from .stored_state import RecordState, Snapshot, StateRange
 
@@ -80,8 +81,9 @@ class Demand(NamedTuple):
     member_id: str
     max_records: int
     is_strict: bool = False  # False: rounded up to whole batches
-    response_has_records: bool = False  # the response already has records of another partition
-    holds_suspect: bool = False  # `holds_suspect` is true in another partition
+    held: int = 0  # its records in all partitions of this broker, with those of the response so far
+    load: float = 0.0  # their weight (`isolation.py`)
+    is_weighted: bool | None = None  # whether the records of the response have weights; None while it is empty
 
 
 class DeadLetterRange(NamedTuple):
@@ -105,7 +107,8 @@ class SharePartition:
         self._records = RecordRuns(snapshot)
         self._updates = UpdateChooser()
         self._log_start_offset = 0
-        self.rules = rules
+        self._was_weighted = False  # the last records that were acquired
+        self.rules = DeliveryRules(delivery_count_limit=0)
         self.configure(rules)
 
     @property
@@ -115,9 +118,12 @@ class SharePartition:
 
     def configure(self, rules: DeliveryRules) -> None:
         """Follows changed settings. Running locks and pauses keep their length."""
-        self.rules = rules
-        for run in self._records.where(_AVAILABLE, lambda it: it.delivery_count >= rules.delivery_count_limit):
-            self._archive(run, "")
+        limit, old_limit, self.rules = rules.delivery_count_limit, self.rules.delivery_count_limit, rules
+        for run in self._records.where(_AVAILABLE) if limit != old_limit else ():
+            if run.status.delivery_count >= limit:
+                self._archive(run, "")
+            elif (weight := weight_of(run.status.delivery_count, limit)) != run.status.weight:
+                self._records.set(run.first_offset, run.last_offset, run.status._replace(weight=weight))
         if not rules.has_dead_letters:
             for run in self._records.where(_ARCHIVING):
                 self._drop(run)
@@ -128,40 +134,30 @@ class SharePartition:
         """True if no record below this offset is available. It is quick, and a fetch asks each of its partitions."""
         return self._records.end_offset >= end_offset and not self._records.counts[_AVAILABLE]
 
-    def next_offset(self, demand: Demand, now_ms: int) -> int | None:
-        """Where to read the log for this member; it may be the log's end. None if it can get nothing now."""
-        if self._records.counts[_ACQUIRED] >= self.rules.max_record_locks:
+    def next_offset(self, demand: Demand, end_offset: int, now_ms: int) -> int | None:
+        """Where to read the log, which ends at `end_offset`, for this member. None if it can get nothing now."""
+        records = self._records
+        if records.counts[_ACQUIRED] >= self.rules.max_record_locks:
             return None
-        held = [run.status for run in self._held_by(demand.member_id)]
-        if any(self._is_last_chance(status, status.delivery_count) for status in held):
-            return None
-        holds_suspect = demand.holds_suspect or any(status.is_suspect for status in held)
-        for first_offset, _, status in self._records.awake(now_ms):
-            if not self._is_ready(status, now_ms):
-                continue
-            if self._goes_alone(status) and (demand.response_has_records or (status.is_suspect and holds_suspect)):
-                continue
-            if held and now_ms < self._patient_until_ms(status):
-                continue
-            return first_offset
-        return self._records.end_offset if self._room_for_new() > 0 else None
+        turns = (not self._was_weighted, self._was_weighted) if demand.is_weighted is None else (demand.is_weighted,)
+        for is_weighted in turns:
+            run = next(self._ready(is_weighted, 0, end_offset, now_ms), None)
+            if run is not None and self._fits(run.status, demand, now_ms):
+                return run.first_offset
+        return None
 
     def acquire(self, demand: Demand, log: LogSlice, now_ms: int) -> list[AcquiredRange]:
-        """Acquires records from a read that began at `next_offset`. If it acquires none, ask `next_offset` again.
-
-        A record that `is_delivered_alone` must be the only one in its response.
-        """
+        """Acquires records from a read that began at `next_offset`. If it acquires none, ask `next_offset` again."""
         self._skip_gaps(log)
-        offset = self.next_offset(demand, now_ms)
-        if offset is None or not log.start_offset <= offset < log.end_offset or demand.max_records < 1:
+        offset = self.next_offset(demand, log.end_offset, now_ms)
+        if offset is None or offset < log.start_offset or demand.max_records < 1:
             return []
-        (first,) = self._records.between(offset, offset)
-        chosen = [first] if self._goes_alone(first.status) else self._choose(demand, log, offset, now_ms)
+        self._was_weighted = self._records.between(offset, offset)[0].status.weight > 0
         due_ms = now_ms + self.rules.lock_duration_ms
         ranges: list[AcquiredRange] = []
-        for first_offset, last_offset, status in chosen:
+        for first_offset, last_offset, status in self._choose(demand, log, offset, now_ms):
             count = status.delivery_count + 1
-            acquired = Status(_ACQUIRED, count, demand.member_id, due_ms, status.is_suspect)
+            acquired = Status(_ACQUIRED, count, demand.member_id, due_ms, status.is_suspect, weight=status.weight)
             self._records.set(first_offset, last_offset, acquired)
             if ranges and ranges[-1][1:] == (first_offset - 1, count):
                 first_offset = ranges.pop().first_offset
@@ -170,37 +166,60 @@ class SharePartition:
         self._wake_at(due_ms)
         return ranges
 
-    def is_delivered_alone(self, acquired: AcquiredRange) -> bool:
-        """True if no other record may be added to the response with this range, which was just acquired."""
-        (run,) = self._records.between(acquired.first_offset, acquired.first_offset)
-        return run.status.is_suspect or self._has_failed_often(acquired.delivery_count - 1)
+    def remaining(self, demand: Demand, acquired: Sequence[AcquiredRange]) -> Demand:
+        """The demand once these records, which were just acquired, are in the response."""
+        runs = [run for first, last, _ in acquired for run in self._records.between(first, last)]
+        size, weight = sum(run.size for run in runs), sum(run.size * run.status.weight for run in runs)
+        member_id, max_records, is_strict, held, load, _ = demand
+        return Demand(member_id, max_records - size, is_strict, held + size, load + weight, weight > 0)
 
     def holds(self, member_id: str) -> bool:
         """True if the member holds any record."""
         return bool(self._held_by(member_id))
 
-    def holds_suspect(self, member_id: str) -> bool:
-        """True if the member holds a record whose previous delivery ended without an acknowledgement."""
-        return any(run.status.is_suspect for run in self._held_by(member_id))
+    def holding(self, member_id: str) -> tuple[int, float]:
+        """This partition's part of `Demand.held` and `Demand.load`."""
+        runs, limit = self._held_by(member_id), self.rules.delivery_count_limit
+        return sum(run.size for run in runs), sum((run.size * load_of(run.status, limit) for run in runs), 0.0)
 
     def _choose(self, demand: Demand, log: LogSlice, offset: int, now_ms: int) -> list[Run]:
         records = self._records
         room = self.rules.max_record_locks - records.counts[_ACQUIRED]
         if demand.is_strict:
             room = min(room, demand.max_records)
-        end_offset = records.end_offset + max(self._room_for_new(), 0)
         chosen: list[Run] = []
-        count = 0
+        count, load = 0, demand.load
         for batch_first, batch_last in log.batches:
-            for first, last, status in records.between(max(batch_first, offset), min(batch_last, end_offset - 1)):
-                if count < room and self._is_ready(status, now_ms) and not self._goes_alone(status):
-                    size = min(last - first + 1, room - count)
-                    count += size
-                    is_sequel = chosen and chosen[-1][1:] == (first - 1, status)
-                    chosen.append(Run(chosen.pop().first_offset if is_sequel else first, first + size - 1, status))
+            for first, last, status in self._ready(
+                self._was_weighted, max(batch_first, offset), batch_last + 1, now_ms
+            ):
+                size = min(last - first + 1, room - count, int((1 - load) / status.weight) if status.weight else room)
+                if size < 1:
+                    return chosen
+                count, load = count + size, load + size * status.weight
+                is_sequel = chosen and chosen[-1][1:] == (first - 1, status)
+                chosen.append(Run(chosen.pop().first_offset if is_sequel else first, first + size - 1, status))
             if count >= min(room, demand.max_records):
                 break
         return chosen
+
+    def _ready(self, is_weighted: bool, offset: int, end_offset: int, now_ms: int) -> Iterator[Run]:
+        """The records of one kind that may be delivered now, in these offsets."""
+        records, counts = self._records, self._records.counts
+        room = UNFINISHED_MAX - counts[_AVAILABLE] - counts[_ACQUIRED] - counts[_ARCHIVING]
+        new = () if is_weighted else (Run(records.end_offset, records.end_offset + room - 1, UNDELIVERED),)
+        for first, last, status in chain(records.awake(now_ms, is_weighted, offset), new):
+            if max(first, offset) > min(last, end_offset - 1):
+                return
+            if status.sequence <= self.stored_sequence:
+                yield Run(max(first, offset), min(last, end_offset - 1), status)
+
+    def _fits(self, status: Status, demand: Demand, now_ms: int) -> bool:
+        """The last attempt of a suspect waits for a member that holds nothing, but busy members must not starve it."""
+        is_last_chance = status.is_suspect and status.delivery_count + 1 >= self.rules.delivery_count_limit
+        if is_last_chance and demand.held and now_ms < status.due_ms + self.rules.lock_duration_ms // 2:
+            return False
+        return demand.load + status.weight <= 1
 
     def _skip_gaps(self, log: LogSlice) -> None:
         """Offsets without a record for the group become final. Beyond the end offset, only those that follow it."""
@@ -217,35 +236,6 @@ class SharePartition:
             if run.status.state is _AVAILABLE:
                 self.deleted += max(min(run.last_offset + 1, self._log_start_offset) - run.first_offset, 0)
                 self._change(run, FINAL)
-
-    def _is_ready(self, status: Status, now_ms: int) -> bool:
-        return status.state is _AVAILABLE and status.sequence <= self.stored_sequence and status.due_ms <= now_ms
-
-    def _goes_alone(self, status: Status) -> bool:
-        """A record that has failed is delivered alone, so that it cannot make others fail again. But records that were
-        released once come back together, as clients expect, unless that would be their last attempt."""
-        return status.is_suspect or self._has_failed_often(status.delivery_count)
-
-    def _has_failed_often(self, delivery_count: int) -> bool:
-        return delivery_count >= min(2, max(self.rules.delivery_count_limit - 1, 1))
-
-    def _is_last_chance(self, status: Status, attempt: int) -> bool:
-        """True for the last attempt of a suspect: a record whose previous delivery ended without an acknowledgement.
-
-        It may have crashed its member, or may only have been delivered with a record that did. So a member holds one
-        suspect at a time, and nothing else during that suspect's last attempt.
-        """
-        return status.is_suspect and attempt >= self.rules.delivery_count_limit
-
-    def _patient_until_ms(self, status: Status) -> int:
-        """Until when an available record waits for a member that holds nothing. Busy members must not starve it."""
-        if not self._is_last_chance(status, status.delivery_count + 1):
-            return 0
-        return status.due_ms + self.rules.lock_duration_ms // 2
-
-    def _room_for_new(self) -> int:
-        counts = self._records.counts
-        return UNFINISHED_MAX - counts[_AVAILABLE] - counts[_ACQUIRED] - counts[_ARCHIVING]
 
     def _held_by(self, member_id: str) -> list[Run]:
         return self._records.where(_ACQUIRED, lambda it: it.member_id == member_id)
@@ -270,24 +260,24 @@ class SharePartition:
                 self._apply(run, kind, reason, now_ms)
         return ErrorCode.NONE
 
-    def release(self, member_id: str, now_ms: int, *, is_orderly: bool = False) -> None:
+    def release(self, member_id: str, now_ms: int, crashed_with: int = 0) -> None:
         """The member has gone, or reads this partition no more. Its deliveries count as attempts.
 
-        `is_orderly`: it closed its session itself, so none of its records crashed it.
+        `crashed_with`: how many records it held in all partitions; 0 if it closed its session itself.
         """
         for run in self._held_by(member_id):
-            self._fail(run, "", now_ms, is_suspect=not is_orderly)
+            self._fail(run, "", now_ms, crashed_with)
 
-    def expire(self, now_ms: int) -> int:
-        """Ends the locks and pauses whose time is over. Returns how many records have lost their locks."""
+    def expire(self, now_ms: int, held: Mapping[str, int]) -> int:
+        """Ends the locks and pauses whose time is over. Returns how many records have lost their locks. `held` has how
+        many records the `overdue_members` hold in all partitions."""
         if self.next_deadline_ms is None or now_ms < self.next_deadline_ms:
             return 0
         expired = self._records.where(_ACQUIRED, lambda it: it.due_ms <= now_ms)
         for run in expired:
-            self._fail(run, "", now_ms, is_suspect=True)
-        awake = self._records.awake(now_ms)
-        deadlines = [self._patient_until_ms(run.status) for run in awake if run.status.is_suspect]
-        deadlines += [run.status.due_ms for run in (*self._records.where(_ACQUIRED), *self._records.next_paused())]
+            self._fail(run, "", now_ms, held.get(run.status.member_id, run.size))
+        self._records.awake(now_ms, False)  # ends the pauses
+        deadlines = [run.status.due_ms for run in (*self._records.where(_ACQUIRED), *self._records.next_paused())]
         self.next_deadline_ms = min((due_ms for due_ms in deadlines if due_ms > now_ms), default=None)
         return sum(run.size for run in expired)
 
@@ -302,7 +292,7 @@ class SharePartition:
         for first_offset, last_offset, status in [run for run in self._records.runs if run.status.due_ms]:
             self._records.set(first_offset, last_offset, status._replace(due_ms=status.due_ms - duration_ms))
         self._wake_at(now_ms)
-        self.expire(now_ms)
+        self.expire(now_ms, {each: self.holding(each)[0] for each in self.overdue_members(now_ms)})
 
     def _check(self, member_id: str, acknowledgement: Acknowledgement) -> ErrorCode:
         first_offset, last_offset = acknowledgement[:2]
@@ -324,7 +314,7 @@ class SharePartition:
         elif kind is AcknowledgeType.RETURN:
             self._take_back(run)
         elif kind is AcknowledgeType.RELEASE:
-            self._fail(run, reason, now_ms, is_suspect=False)
+            self._fail(run, reason, now_ms)
         elif kind is AcknowledgeType.REJECT:
             self._archive(run, reason or REJECTED)
         else:
@@ -335,22 +325,24 @@ class SharePartition:
         if run.status.delivery_count > self.rules.delivery_count_limit:  # the limit was lowered during the delivery
             self._archive(run._replace(status=Status(_AVAILABLE, run.status.delivery_count - 1)), "")
             return
-        status = Status(_AVAILABLE, run.status.delivery_count - 1, is_suspect=run.status.is_suspect)
+        count = run.status.delivery_count - 1
+        weight = max(run.status.weight, weight_of(count, self.rules.delivery_count_limit))
+        status = Status(_AVAILABLE, count, is_suspect=run.status.is_suspect, weight=weight)
         self._records.set(run.first_offset, run.last_offset, status)
         self._skip_deleted(run)
 
-    def _fail(self, run: Run, reason: str, now_ms: int, *, is_suspect: bool) -> None:
+    def _fail(self, run: Run, reason: str, now_ms: int, crashed_with: int = 0) -> None:
         rules, count = self.rules, run.status.delivery_count
         if count >= rules.delivery_count_limit:
             self._archive(run, reason)
             return
         pause_ms = backoff_ms(rules, run.first_offset, count)
-        status = Status(_AVAILABLE, count, "", now_ms + pause_ms, is_suspect, self.sequence + 1)
+        weight = max(weight_of(count, rules.delivery_count_limit), weight_after_crash(run.status.weight, crashed_with))
+        status = Status(_AVAILABLE, count, "", now_ms + pause_ms, crashed_with > 0, self.sequence + 1, weight=weight)
         self._change(run, status)
         self._skip_deleted(run)
-        for due_ms in (status.due_ms, self._patient_until_ms(status)):
-            if due_ms > now_ms:
-                self._wake_at(due_ms)
+        if pause_ms:
+            self._wake_at(now_ms + pause_ms)
 
     def _archive(self, run: Run, reason: str) -> None:
         status = Status(
@@ -428,10 +420,12 @@ class SharePartition:
                 self._change(run, FINAL)
 
     def is_idle(self, now_ms: int) -> bool:
-        """True if the state may be dropped: no write, lock, pause or dead letter would be lost with it."""
-        counts = self._records.counts
+        """True if the state may be dropped: no write, lock, pause, dead letter or crash would be forgotten."""
+        counts, limit = self._records.counts, self.rules.delivery_count_limit
         is_busy = self.sequence > self.stored_sequence or counts[_ACQUIRED] or counts[_ARCHIVING]
-        return not is_busy and not self._records.where(_AVAILABLE, lambda it: it.due_ms > now_ms)
+        return not is_busy and not self._records.where(
+            _AVAILABLE, lambda it: it.due_ms > now_ms or it.weight > weight_of(it.delivery_count, limit)
+        )
 
     def progress(self, end_offset: int, now_ms: int) -> Progress:
         """`end_offset` is the end of what members may read. Offsets that were not read yet count as records."""

@@ -78,7 +78,7 @@ MUTANTS: Final = (
         "A released record is delivered again while its delivery count is not stored.",
         "The count falls with each change of the leader.",
         ("S4",),
-        rewrite(SharePartition, "_is_ready", (" and status.sequence <= self.stored_sequence", "")),
+        rewrite(SharePartition, "_ready", ("if status.sequence <= self.stored_sequence:", "if True:")),
     ),
     _mutant(
         "unknown_outcome_counts_as_stored",

@@ -421,6 +421,21 @@ async def test_a_member_that_may_hold_one_suspect_gets_the_next_when_it_has_acce
     assert {got.partition for got in (first, *await waiting)} == set(both)
 
 
+@with_share_leader()
+async def test_a_crash_halves_what_the_member_held_in_all_partitions_even_if_it_was_the_only_one(
+    it: ShareLeader,
+) -> None:
+    both = it.partition(0), it.partition(1)
+    crashed = it.member("a", *both)
+    for number in (0, 1):
+        await it.fill(8, number)
+    assert len(await ranges(take(crashed, min_bytes=200))) == 2
+    crashed.close()
+    await soon(lambda: len(it.store.snapshots) == 2)
+    await waits()
+    assert await ranges(take(it.member("b", *both))) == [(0, 7, 2)]
+
+
 @pytest.mark.slow
 @with_share_leader()
 async def test_a_large_batch_waits_for_memory(it: ShareLeader) -> None:

@@ -46,11 +46,11 @@ class Queue:
             self.written_ranges += len(write[1].ranges)
         return self.snapshot
 
-    def take(self, member_id: str = "a", max_records: int = 100, **more: bool) -> list[AcquiredRange]:
+    def take(self, member_id: str = "a", max_records: int = 100, **more: Any) -> list[AcquiredRange]:
         self.store()
-        demand = Demand(member_id, max_records, **more)
-        offset = self.machine.next_offset(demand, self.now_ms)
-        if offset is None or offset >= self.end_offset:
+        demand = Demand(member_id, max_records, False, *self.machine.holding(member_id))._replace(**more)
+        offset = self.machine.next_offset(demand, self.end_offset, self.now_ms)
+        if offset is None:
             return []
         log = LogSlice(offset, self.end_offset, [batch for batch in self.batches if batch[1] >= offset])
         return self.machine.acquire(demand, log, self.now_ms)
@@ -60,7 +60,19 @@ class Queue:
 
     def wait(self, duration_ms: int) -> None:
         self.now_ms += duration_ms
-        self.machine.expire(self.now_ms)
+        self.machine.expire(self.now_ms, {})
+
+    def crash(self, member_id: str = "a") -> None:
+        self.machine.release(member_id, self.now_ms, self.machine.holding(member_id)[0])
+
+    def drain(self) -> list[tuple[int, int]]:
+        """Accepts everything. Returns the size and the delivery count of each response."""
+        responses = []
+        while acquired := self.take(max_records=500):
+            responses.append((sum(last - first + 1 for first, last, _ in acquired), acquired[0].delivery_count))
+            for first, last, _ in acquired:
+                self.say(ACCEPT, first, last)
+        return responses
 
 
 def test_max_records_is_rounded_up_to_whole_batches_unless_it_is_strict() -> None:
@@ -204,50 +216,71 @@ def test_acquiring_does_not_walk_through_the_records_that_pause() -> None:
     assert queue.take() == [(100, 199, 1)]
     queue.wait(901)
     assert queue.take(max_records=1) == [(98, 99, 2)]
-    assert (queue.machine.holds_suspect("a"), queue.machine.next_deadline_ms) == (False, 1_002)
+    assert queue.machine.next_deadline_ms == 1_002
 
 
-@pytest.mark.parametrize(("limit", "sizes"), [(2, [100, 1]), (3, [100, 100, 1]), (5, [100, 100, 1, 1, 1])])
-def test_released_records_come_back_together_once_but_not_for_their_last_attempt(limit: int, sizes: list[int]) -> None:
-    queue = Queue(((0, 99),), delivery_count_limit=limit)
+@pytest.mark.parametrize(
+    ("limit", "sizes"),
+    [(1, [500]), (2, [500, 1]), (3, [500, 32, 1]), (5, [500, 500, 128, 32, 1]), (20, [500] * 17 + [128, 32, 1])],
+)
+def test_released_records_come_back_together_until_their_last_three_attempts(limit: int, sizes: list[int]) -> None:
+    queue = Queue(((0, 499),), delivery_count_limit=limit)
     for size in sizes:
-        (acquired,) = queue.take()
-        assert (acquired[:2], queue.machine.is_delivered_alone(acquired)) == ((0, size - 1), size == 1)
+        assert queue.take()[0][:2] == (0, size - 1)
         queue.say(RELEASE, 0, size - 1)
-    assert queue.machine.start_offset == 1
+    assert queue.machine.start_offset == sizes[-1]
 
 
-@pytest.mark.parametrize("limit", [2, 3, 5])
+@pytest.mark.parametrize(("limit", "size"), [(2, 1), (3, 32), (5, 128), (20, 128)])
+@pytest.mark.parametrize("expires", [False, True])
+def test_after_a_crash_smaller_batches_take_turns_with_new_records(limit: int, size: int, expires: bool) -> None:
+    queue = Queue(HUNDREDS[:15], delivery_count_limit=limit)
+    queue.take(max_records=500)
+    queue.wait(LOCK_MS) if expires else queue.crash()
+    queue.store()
+    assert queue.machine.is_idle(queue.now_ms) == (limit < 5)  # else a load would give larger batches
+    responses = queue.drain()
+    assert responses[:4] == [(size, 2), (500, 1), (size, 2), (500, 1)]
+    assert len(responses) == 2 + -(-500 // size)
+
+
+@pytest.mark.parametrize(("count", "limit", "size"), [(1, 5, 500), (3, 5, 32), (4, 5, 1), (15, 20, 500)])
+def test_a_new_leader_goes_by_the_attempts_that_are_left(count: int, limit: int, size: int) -> None:
+    snapshot = Snapshot(0, (StateRange(0, 499, RecordState.AVAILABLE, count),))
+    assert Queue(HUNDREDS[:10], snapshot, delivery_count_limit=limit).drain()[:2] == [(size, count + 1), (500, 1)]
+
+
+@pytest.mark.parametrize("limit", [2, 3, 5, 20])
 @pytest.mark.parametrize("reloads", [False, True])
 def test_a_record_that_crashes_its_member_takes_no_good_one_along(limit: int, reloads: bool) -> None:
     """The member fetches as much as it can get before it works, and dies with all of it."""
     queue = Queue(HUNDREDS[:5], delivery_count_limit=limit, has_dead_letters=True)
     while held := [acquired for _ in range(3) for acquired in queue.take()]:
         if any(first <= 50 <= last for first, last, _ in held):
-            queue.machine.release("a", 0)
+            queue.crash()
             if reloads:
                 queue.machine = SharePartition(queue.store(), queue.machine.rules)
         else:
+            assert reloads or max(count for _, _, count in held) <= 6
             assert {queue.say(ACCEPT, first, last) for first, last, _ in held} == {ErrorCode.NONE}
     assert queue.store()[:2] == (50, ((50, 50, RecordState.ARCHIVING, limit), (51, 499, RecordState.ARCHIVED, 0)))
 
 
-def test_a_suspect_joins_no_records_of_other_partitions() -> None:
-    queue = Queue(((0, 0),))
+def test_suspects_share_their_room_with_those_of_other_partitions_and_join_no_new_records() -> None:
+    queue = Queue(((0, 9),))
     queue.take()
-    queue.wait(LOCK_MS)
-    assert queue.take(response_has_records=True) == queue.take(holds_suspect=True) == []
-    assert queue.take() == [(0, 0, 2)]
-    assert queue.machine.holds_suspect("a")
+    queue.machine.release("a", 0, crashed_with=16)
+    assert queue.take(is_weighted=False) == queue.take(load=1.0) == []
+    assert queue.take(load=0.5, is_weighted=True) == [(0, 3, 2)]
+    assert (queue.take(), queue.take(), queue.machine.holding("a")) == ([(4, 7, 2)], [], (8, 1.0))
 
 
 def test_s6_a_last_attempt_waits_for_a_member_with_no_records_but_only_for_half_a_lock() -> None:
     queue = Queue(((0, 0), (1, 1)), delivery_count_limit=2)
     queue.take("crashes", 1)
     queue.take("busy", 1)
-    queue.machine.release("crashes", 0)
+    queue.crash("crashes")
     assert queue.take("busy") == []
-    assert queue.machine.next_deadline_ms == LOCK_MS // 2
     queue.wait(LOCK_MS // 2)
     assert queue.take("busy") == [(0, 0, 2)]
 

@@ -51,8 +51,9 @@ class Comparison:
     def take(self) -> None:
         random = self.random
         demand = Demand(random.choice(MEMBERS), random.randint(1, 12), random.random() < 0.5)
-        offset = self.machine.next_offset(demand, self.now_ms)
-        if offset is None or offset >= END:
+        demand = Demand(*demand[:3], *self.machine.holding(demand.member_id))
+        offset = self.machine.next_offset(demand, END, self.now_ms)
+        if offset is None:
             return
         read = [batch for batch in self.batches if batch[1] >= offset][: random.randint(1, 4)]
         ranges = self.machine.acquire(demand, LogSlice(offset, read[-1][1] + 1 if read else END, read), self.now_ms)
@@ -95,14 +96,14 @@ class Comparison:
 
     def leave(self) -> None:
         member_id = self.random.choice(MEMBERS)
-        self.machine.release(member_id, self.now_ms)
+        self.machine.release(member_id, self.now_ms, self.machine.holding(member_id)[0])
         for offset, record in self.records.items():
             if record.member_id == member_id:
                 self.end_delivery(offset, AcknowledgeType.RELEASE)
 
     def wait(self) -> None:
         self.now_ms += self.random.choice((1, 2, 12))
-        self.machine.expire(self.now_ms)
+        self.machine.expire(self.now_ms, {})
         for offset, record in self.records.items():
             if record.state is ACQUIRED and record.due_ms <= self.now_ms:
                 self.end_delivery(offset, AcknowledgeType.RELEASE)

@@ -188,7 +188,7 @@ async def test_a_closed_connection_releases_at_once_even_while_its_fetch_waits(i
 
 
 @with_share_leader()
-async def test_records_come_back_together_after_an_orderly_close_and_singly_after_a_crash(it: ShareLeader) -> None:
+async def test_records_come_back_together_after_an_orderly_close_and_halved_after_a_crash(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served, "b") as other:
         assert acquired(await other.fetch(max_wait=timedelta(0))) == []
         await it.fill(3)
@@ -220,9 +220,14 @@ async def test_the_session_of_a_silent_member_ends(it: ShareLeader) -> None:
     async with listening(it) as served, member_of(it, served) as member:
         await it.fill(1)
         await member.fetch()
-        await soon(lambda: not it.share_manager.members and not it.share_manager.partitions)
+        await soon(lambda: not it.share_manager.members)
         assert (await member.fetch()).error_code is ErrorCode.share_session_not_found
         assert it.store.snapshots[it.partition()] == Snapshot(0, (StateRange(0, 0, RecordState.AVAILABLE, 1),))
+    it.configure(share_record_lock_duration_ms=30_000)
+    async with listening(it) as served, member_of(it, served, "b") as other:
+        assert acquired(await other.fetch()) == [(0, 0, 2)]  # until now, the leader had to remember the crash
+        await other.acknowledge(share_session_epoch=-1)
+    await soon(lambda: not it.share_manager.partitions)
 
 
 @with_share_leader()
