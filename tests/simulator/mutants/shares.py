@@ -102,7 +102,7 @@ MUTANTS: Final = (
         "late_write_replaces_a_newer_one",
         "The coordinator stores snapshots in the order of their arrival.",
         "A request that was given up may still arrive.",
-        ("S5", "S2"),
+        ("S5", "S2", "S3"),
         rewrite(
             StoredPartitions,
             "written",
@@ -196,6 +196,11 @@ MUTANTS: Final = (
             RecordRuns,
             "snapshot",
             ("= status.state, ", "= RecordState.ARCHIVED if status.state is RecordState.ARCHIVING else status.state, "),
+        ),
+        rewrite(
+            SharePartition,
+            "_change",
+            ("status.state, ", "RecordState.ARCHIVED if status.state is _ARCHIVING else status.state, "),
         ),
     ),
 )
