@@ -56,7 +56,7 @@ MUTANTS: Final = (
         "The pause before a further attempt is always as long as the first.",
         "A short outage uses up all attempts.",
         ("S4",),
-        rewrite(SharePartition, "_fail", (" << (count - 1)", "")),
+        rewrite(SharePartition, "_fail", ("run.first_offset, count)", "run.first_offset, 1)")),
     ),
     _mutant(
         "locks_outlive_the_session",
