@@ -95,7 +95,7 @@ MUTANTS: Final = (
         "acquired_records_are_stored_as_final",
         "A snapshot has no state for acquired records, and stores them as archived.",
         "KAFKA-19953: after a change of the leader, nobody gets them.",
-        ("S3",),
+        ("S3", "S5"),
         rewrite(RecordRuns, "snapshot", ("RecordState.AVAILABLE, count - 1", "RecordState.ARCHIVED, 0")),
     ),
     _mutant(
