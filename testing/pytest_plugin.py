@@ -203,6 +203,7 @@ def klamm_session(pytestconfig: pytest.Config) -> Iterator[Kit]:
 @pytest.fixture
 def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
     from ..deploy.machine.node_warnings import log_sizes
+    from ..tasks.connection import close_all
 
     pool = _pool(request.config)
     with contextlib.ExitStack() as stack:
@@ -216,6 +217,7 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
             message = "the mark klamm gives this test another cluster than the one that its fixtures get from"
             request.node.warn(pytest.PytestWarning(f"{message} klamm_session"))
         stack.enter_context(_environment(kit.environment()))
+        stack.callback(close_all)
         with _watching(kit._watch):
             yield kit
 
