@@ -8,7 +8,9 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
+from uuid import UUID
 
+from ....proto.delays import BINDING
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
     ErrorCode,
@@ -16,6 +18,7 @@ from ....proto.errors import (
     KafkaConfigurationError,
     KafkaError,
     KafkaTimeoutError,
+    UnknownTopicOrPartitionError,
     error_for,
 )
 from ....proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, TopicPartition
@@ -125,6 +128,9 @@ async def restore(
         chosen = await _with_lifetime(admin, chosen)
         if keep_records:
             chosen = [replace(topic, settings={**topic.settings, **_NO_RETENTION}) for topic in chosen]
+        # An inbox or a ladder is an ordinary topic until it has its records.
+        unbound = [each.name for each in chosen if each.settings.get(BINDING)]
+        chosen = [replace(each, settings={k: v for k, v in each.settings.items() if k != BINDING}) for each in chosen]
         places: dict[TopicPartition, list[int]] = {}
         cluster = await admin.describe_cluster()
         brokers = len({broker.node_id for broker in cluster.brokers})
@@ -158,6 +164,7 @@ async def restore(
                     restored.expired.append(topic.name)
                 restored.topics += 1
                 on_progress(f"{topic.name}: {restored.records - count} records")
+        await _bind(admin, [name for name in unbound if name not in there or there[name].delays_for is None])
         await _restore_groups(admin, manifest, places, missing, restored)
         if not topics:
             await restore_settings(admin, manifest, restored)
@@ -166,6 +173,16 @@ async def restore(
         if with_rights or (is_elsewhere and not topics):  # last, because they would slow the restore down
             await restore_quotas(admin, manifest, restored, replaces=with_rights)
         return restored
+
+
+async def _bind(admin: AsyncAdmin, names: Iterable[str]) -> None:
+    """Gives inboxes and ladders the new ids of their topics. If a topic is missing, their records wait for it."""
+    for name in sorted(names, reverse=True):  # a ladder before its inbox
+        try:
+            topic_id = (await admin.describe_topics([name.rpartition(".")[0]]))[0].topic_id
+        except UnknownTopicOrPartitionError:
+            topic_id = UUID(int=0)
+        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, {BINDING: str(topic_id)})])
 
 
 def _chosen(manifest: Manifest, names: Collection[str], with_schemas: bool) -> list[ArchivedTopic]:
