@@ -64,14 +64,25 @@ class ForwardedRequest(_message.Message):
         PARTITIONS_FIELD_NUMBER: _builtins.int
         SESSION_ID_FIELD_NUMBER: _builtins.int
         USER_FIELD_NUMBER: _builtins.int
+        BROKER_ID_FIELD_NUMBER: _builtins.int
+        GENERATION_FIELD_NUMBER: _builtins.int
+        KEPT_FIELD_NUMBER: _builtins.int
         group_id: _builtins.str
         member_id: _builtins.str
         session_id: _builtins.str
         """never used again, so that a late request cannot touch the member's next session"""
         user: _builtins.str
         """whose share of the sessions it counts against"""
+        broker_id: _builtins.int
+        """which has the client's stream"""
+        generation: _builtins.int
+        """of that stream; 0 if it cannot be resumed"""
         @_builtins.property
         def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ForwardedPartition]: ...
+        @_builtins.property
+        def kept(self) -> _containers.RepeatedCompositeFieldContainer[Global___ForwardedAcknowledgement]:
+            """of the jobs of the member's earlier session; the others are returned"""
+
         def __init__(
             self,
             *,
@@ -80,10 +91,13 @@ class ForwardedRequest(_message.Message):
             partitions: _abc.Iterable[Global___ForwardedPartition] | None = ...,
             session_id: _builtins.str = ...,
             user: _builtins.str = ...,
+            broker_id: _builtins.int = ...,
+            generation: _builtins.int = ...,
+            kept: _abc.Iterable[Global___ForwardedAcknowledgement] | None = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "member_id", b"member_id", "partitions", b"partitions", "session_id", b"session_id", "user", b"user"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "generation", b"generation", "group_id", b"group_id", "kept", b"kept", "member_id", b"member_id", "partitions", b"partitions", "session_id", b"session_id", "user", b"user"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -158,6 +172,7 @@ class ForwardedRequest(_message.Message):
     PARTITIONS_ADDED_FIELD_NUMBER: _builtins.int
     MOVED_FIELD_NUMBER: _builtins.int
     LOST_TAKE_FIELD_NUMBER: _builtins.int
+    IS_INTERRUPTED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """the response has the same; 0: there is no response"""
     cancel: _builtins.int
@@ -166,6 +181,8 @@ class ForwardedRequest(_message.Message):
     """the id of a share session, whose jobs are released"""
     lost_take: _builtins.int
     """with close_session: the number of a Take whose jobs nobody has seen, so they are returned"""
+    is_interrupted: _builtins.bool
+    """with close_session: the cluster is the cause, so the client may resume it, and loses no attempt"""
     @_builtins.property
     def append(self) -> Global___ForwardedAppend: ...
     @_builtins.property
@@ -217,10 +234,11 @@ class ForwardedRequest(_message.Message):
         partitions_added: _transactions_pb2.AddedPartitions | None = ...,
         moved: Global___ForwardedMove | None = ...,
         lost_take: _builtins.int = ...,
+        is_interrupted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "lost_take", b"lost_take", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015

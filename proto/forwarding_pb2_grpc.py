@@ -26,8 +26,8 @@ class ForwardingServicer(object):
 
     def Forward(self, request_iterator, context):
         """A broker sends its requests on a long-lived stream, which is cheaper than one call for each. Requests start in the
-        order in which they were sent, and are answered in any order. When the stream ends, the jobs that were taken over it
-        are released. Transactions use a second call of this method, so that they never queue behind large records.
+        order in which they were sent, and are answered in any order. When the stream ends, the share sessions that were opened
+        over it are interrupted. Transactions use a second call of this method, so that they never queue behind large records.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

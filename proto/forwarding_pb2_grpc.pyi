@@ -35,8 +35,8 @@ class ForwardingStub:
     def __new__(cls, channel: _aio.Channel) -> ForwardingAsyncStub: ...
     Forward: _grpc.StreamStreamMultiCallable[_forwarding_pb2.ForwardingFrame, _forwarding_pb2.ForwardingFrame]
     """A broker sends its requests on a long-lived stream, which is cheaper than one call for each. Requests start in the
-    order in which they were sent, and are answered in any order. When the stream ends, the jobs that were taken over it
-    are released. Transactions use a second call of this method, so that they never queue behind large records.
+    order in which they were sent, and are answered in any order. When the stream ends, the share sessions that were opened
+    over it are interrupted. Transactions use a second call of this method, so that they never queue behind large records.
     """
 
 @_typing.type_check_only
@@ -44,8 +44,8 @@ class ForwardingAsyncStub(ForwardingStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Forward: _aio.StreamStreamMultiCallable[_forwarding_pb2.ForwardingFrame, _forwarding_pb2.ForwardingFrame]  # type: ignore[assignment]
     """A broker sends its requests on a long-lived stream, which is cheaper than one call for each. Requests start in the
-    order in which they were sent, and are answered in any order. When the stream ends, the jobs that were taken over it
-    are released. Transactions use a second call of this method, so that they never queue behind large records.
+    order in which they were sent, and are answered in any order. When the stream ends, the share sessions that were opened
+    over it are interrupted. Transactions use a second call of this method, so that they never queue behind large records.
     """
 
 class ForwardingServicer(metaclass=_abc_1.ABCMeta):
@@ -56,8 +56,8 @@ class ForwardingServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_forwarding_pb2.ForwardingFrame], _abc.AsyncIterator[_forwarding_pb2.ForwardingFrame]]:
         """A broker sends its requests on a long-lived stream, which is cheaper than one call for each. Requests start in the
-        order in which they were sent, and are answered in any order. When the stream ends, the jobs that were taken over it
-        are released. Transactions use a second call of this method, so that they never queue behind large records.
+        order in which they were sent, and are answered in any order. When the stream ends, the share sessions that were opened
+        over it are interrupted. Transactions use a second call of this method, so that they never queue behind large records.
         """
 
 def add_ForwardingServicer_to_server(servicer: ForwardingServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

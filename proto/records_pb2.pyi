@@ -438,21 +438,34 @@ class Subscription(_message.Message):
     GROUP_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     CLIENT_ID_FIELD_NUMBER: _builtins.int
+    RESUME_KEY_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    HELD_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     client_id: _builtins.str
     """for quotas, and for those who look at the group"""
+    resume_key: _builtins.str
+    """To keep your jobs when the broker ends the stream, choose a random key and generation 1. Then open the next stream
+    with the same key, a higher generation, and the id, topic, partition and offset of each job that you still have.
+    """
+    generation: _builtins.int
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def held(self) -> _containers.RepeatedCompositeFieldContainer[Global___Job]: ...
     def __init__(
         self,
         *,
         group: _builtins.str = ...,
         topics: _abc.Iterable[_builtins.str] | None = ...,
         client_id: _builtins.str = ...,
+        resume_key: _builtins.str = ...,
+        generation: _builtins.int = ...,
+        held: _abc.Iterable[Global___Job] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "group", b"group", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "generation", b"generation", "group", b"group", "held", b"held", "resume_key", b"resume_key", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -553,15 +566,15 @@ class Job(_message.Message):
     RECORD_FIELD_NUMBER: _builtins.int
     DELIVERY_COUNT_FIELD_NUMBER: _builtins.int
     LOCK_DURATION_MS_FIELD_NUMBER: _builtins.int
-    IS_ONLY_ATTEMPT_FIELD_NUMBER: _builtins.int
+    IS_LAST_ATTEMPT_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     """1 for the first job of the stream, then one more each time"""
     delivery_count: _builtins.int
     """1 at the first attempt"""
     lock_duration_ms: _builtins.int
     """after this time without an acknowledgement it goes to another member"""
-    is_only_attempt: _builtins.bool
-    """the group allows one attempt, so do not fetch ahead: a crash would archive those jobs"""
+    is_last_attempt: _builtins.bool
+    """begin it at once or RETURN it: if you die while it waits, it is never done"""
     @_builtins.property
     def record(self) -> Global___Record: ...
     def __init__(
@@ -571,11 +584,11 @@ class Job(_message.Message):
         record: Global___Record | None = ...,
         delivery_count: _builtins.int = ...,
         lock_duration_ms: _builtins.int = ...,
-        is_only_attempt: _builtins.bool = ...,
+        is_last_attempt: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delivery_count", b"delivery_count", "id", b"id", "is_only_attempt", b"is_only_attempt", "lock_duration_ms", b"lock_duration_ms", "record", b"record"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delivery_count", b"delivery_count", "id", b"id", "is_last_attempt", b"is_last_attempt", "lock_duration_ms", b"lock_duration_ms", "record", b"record"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

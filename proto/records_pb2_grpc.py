@@ -61,7 +61,7 @@ class RecordsServicer(object):
 
         The stream outlasts moves of leaders and coordinators, and waits for topics that do not exist yet. It ends with
         UNAVAILABLE when its broker stops or its login ends (see login_token): open another one.
-        Job ids mean nothing on other streams.
+        Job ids mean nothing on other streams, unless they resume this one (see Subscription).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

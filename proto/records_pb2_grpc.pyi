@@ -48,7 +48,7 @@ class RecordsStub:
 
     The stream outlasts moves of leaders and coordinators, and waits for topics that do not exist yet. It ends with
     UNAVAILABLE when its broker stops or its login ends (see login_token): open another one.
-    Job ids mean nothing on other streams.
+    Job ids mean nothing on other streams, unless they resume this one (see Subscription).
     """
     Login: _grpc.UnaryUnaryMultiCallable[_records_pb2.LoginRequest, _records_pb2.LoginResponse]
     """One message of a SASL exchange, for a listener that asks for logins. It is in the call's metadata:
@@ -71,7 +71,7 @@ class RecordsAsyncStub(RecordsStub):
 
     The stream outlasts moves of leaders and coordinators, and waits for topics that do not exist yet. It ends with
     UNAVAILABLE when its broker stops or its login ends (see login_token): open another one.
-    Job ids mean nothing on other streams.
+    Job ids mean nothing on other streams, unless they resume this one (see Subscription).
     """
     Login: _aio.UnaryUnaryMultiCallable[_records_pb2.LoginRequest, _records_pb2.LoginResponse]  # type: ignore[assignment]
     """One message of a SASL exchange, for a listener that asks for logins. It is in the call's metadata:
@@ -109,7 +109,7 @@ class RecordsServicer(metaclass=_abc_1.ABCMeta):
 
         The stream outlasts moves of leaders and coordinators, and waits for topics that do not exist yet. It ends with
         UNAVAILABLE when its broker stops or its login ends (see login_token): open another one.
-        Job ids mean nothing on other streams.
+        Job ids mean nothing on other streams, unless they resume this one (see Subscription).
         """
 
     @_abc_1.abstractmethod

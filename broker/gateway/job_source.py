@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
 from ...proto.errors import ErrorCode, KafkaError, NetworkError, RequestTimedOutError, ShareSessionNotFoundError
-from ...proto.forwarding_pb2 import ForwardedPartition, ForwardedRequest, ForwardedResponse
+from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerId
-from ...proto.records_pb2 import Job
+from ...proto.records_pb2 import RETURN, Job
 from ..peers.links import Link, Links, ask
-from ..peers.routing import Backoff
+from ..peers.routing import Backoff, Retries
 from .caller import Caller
 from .memory import RESPONSE_BYTES, reserved
 from .outbox import Outbox
@@ -26,7 +26,9 @@ TAKE_MAX: Final = 500
 """Jobs in one request to a leader."""
 _WAIT_MS: Final = 10_000
 _RESPONSE_MS: Final = 30_000
-"""A request that times out ends the session and all its locks. A dead leader shows in the metadata sooner."""
+"""A request that times out interrupts the session. A dead leader shows in the metadata sooner."""
+_ACKNOWLEDGE_MS: Final = 20_000
+"""Less than the SDK waits before it gives up the stream, and with it the jobs of all other leaders."""
 _TURN_SECONDS: Final = 0.1
 """A leader that hangs keeps the others waiting for no longer than this."""
 _LARGE_WAIT_MS: Final = 100
@@ -35,7 +37,7 @@ _WARN_AFTER_SECONDS: Final = 5.0
 
 
 class Session(NamedTuple):
-    """A share session at a leader. Its locks end with it, and it ends with its link."""
+    """A share session at a leader. It ends with its link, and the next one takes over its locks."""
 
     link: Link
     session_id: str
@@ -49,11 +51,14 @@ class Taker(Protocol):
     turns: asyncio.Lock
     group_id: str
     member_id: str
+    generation: int
 
     @property
     def leader_count(self) -> int: ...
 
-    def deliver(self, session: Session, jobs: Sequence[Job]) -> None: ...
+    def deliver(self, source: JobSource, jobs: Sequence[Job]) -> None: ...
+
+    def held_from(self, source: JobSource) -> list[ForwardedAcknowledgement]: ...
 
 
 class JobSource:
@@ -65,6 +70,7 @@ class JobSource:
         self._leader = leader
         self._partitions: Sequence[ForwardedPartition] = ()
         self._session: Session | None = None
+        self._opening = asyncio.Lock()
         self._has_backlog = True
         self._takes = 0
         self._open_take = 0  # the number of the take whose jobs have not arrived
@@ -78,43 +84,80 @@ class JobSource:
         if self._session is not None:
             self._session.link.tell(self._open_request(self._session))
 
-    def close(self) -> None:
-        """Releases all jobs that were taken here. Those that are still on their way here lose no attempt."""
+    def close(self, *, is_interrupted: bool) -> None:
+        """Releases all jobs that were taken here, unless the cluster has interrupted the stream. Those that are still
+        on their way here lose no attempt."""
+        self._partitions = ()
+        self._end_session(is_interrupted=is_interrupted)
+
+    def _end_session(self, *, is_interrupted: bool = True) -> None:
         session, self._session = self._session, None
         if session is not None:
-            session.link.tell(ForwardedRequest(close_session=session.session_id, lost_take=self._open_take))
+            request = ForwardedRequest(close_session=session.session_id, lost_take=self._open_take)
+            request.is_interrupted = is_interrupted
+            session.link.tell(request)
+
+    def give_back(self, jobs: Sequence[Job]) -> None:
+        """Returns jobs that the client has not seen. Their delivery does not count."""
+        if self._session is not None:  # otherwise the next session does not keep them
+            request = ForwardedRequest(acknowledge=ForwardedRequest.Acknowledge(session_id=self._session.session_id))
+            for record in (job.record for job in jobs):
+                request.acknowledge.acknowledgements.add(
+                    topic=record.topic, partition=record.partition, offset=record.offset, outcome=RETURN
+                )
+            self._session.link.tell(request)
+
+    async def acknowledge(self, request: ForwardedRequest) -> Sequence[int]:
+        """Returns an error code for each acknowledgement. :raises KafkaError: they have all failed."""
+        retries = Retries(_ACKNOWLEDGE_MS)
+        while True:
+            try:
+                session = await self._open()
+                request.acknowledge.session_id = session.session_id
+                return (await ask(session.link, request, retries.left_ms)).error_codes
+            except NetworkError as error:
+                await retries.pause_or_raise(error)
 
     async def run(self) -> None:
         backoff = Backoff()
         while True:
-            await self._taker.outbox.until_jobs_are_wanted()
             try:
-                session = self._session or await self._open()
+                await self._open()  # at once, to take over the locks of an earlier session
+                await self._taker.outbox.until_jobs_are_wanted()
                 max_bytes = await self._taker.caller.before_fetch(RESPONSE_BYTES)
                 await self._taker.caller.memory.until_free(0)
+                session = await self._open()
                 if room_bytes := self._large_bytes:
                     await self._take_large(session, max_bytes, room_bytes)
                 elif self._has_backlog and self._taker.leader_count > 1:
                     await self._take_in_turn(session, max_bytes)
                 else:
-                    self._taker.deliver(session, await self._take(session, max_bytes, _WAIT_MS))
+                    self._taker.deliver(self, await self._take(session, max_bytes, _WAIT_MS))
                 backoff.reset()
             except KafkaError as error:
                 if not error.retriable:
                     raise
-                if isinstance(error, NetworkError | RequestTimedOutError | ShareSessionNotFoundError):
-                    self.close()  # it may hold jobs that never arrived
+                if isinstance(error, RequestTimedOutError | ShareSessionNotFoundError):
+                    self._end_session()  # it may hold jobs that never arrived
                 self._note_problems([f"broker {self._leader} gives no jobs: {error}"])
                 await backoff.pause()
 
     async def _open(self) -> Session:
-        session = self._session = Session(self._links.to(self._leader), uuid.uuid4().hex)
-        try:
-            await ask(session.link, self._open_request(session), _RESPONSE_MS)
-        except KafkaError:
-            self.close()
-            raise
-        return session
+        """Returns the session. It opens one if there is none, or if its link has ended."""
+        async with self._opening:
+            if not self._partitions:
+                raise ShareSessionNotFoundError
+            link, session = self._links.to(self._leader), self._session
+            if session is None or session.link is not link:
+                session = self._session = Session(link, uuid.uuid4().hex)
+                request = self._open_request(session)
+                request.open_session.kept.extend(self._taker.held_from(self))
+                try:
+                    await ask(link, request, _ACKNOWLEDGE_MS)
+                except KafkaError:
+                    self._end_session()
+                    raise
+            return session
 
     def _open_request(self, session: Session) -> ForwardedRequest:
         request = ForwardedRequest.OpenSession(
@@ -123,13 +166,15 @@ class JobSource:
             member_id=self._taker.member_id,
             partitions=self._partitions,
             user=self._taker.caller.memory.user,
+            broker_id=self._links.broker_id,
+            generation=self._taker.generation,
         )
         return ForwardedRequest(open_session=request)
 
     async def _take_large(self, session: Session, max_bytes: int, room_bytes: int) -> None:
         async with reserved(self._taker.caller.memory, room_bytes):
             jobs = await self._take(session, max_bytes, _LARGE_WAIT_MS)
-        self._taker.deliver(session, jobs)
+        self._taker.deliver(self, jobs)
 
     async def _take_in_turn(self, session: Session, max_bytes: int) -> None:
         turns, has_turn = self._taker.turns, True
@@ -145,7 +190,7 @@ class JobSource:
         try:
             await self._taker.outbox.until_jobs_are_wanted()
             timer = asyncio.get_running_loop().call_later(_TURN_SECONDS, end_turn)
-            self._taker.deliver(session, await self._take(session, max_bytes, 0))
+            self._taker.deliver(self, await self._take(session, max_bytes, 0))
         finally:
             end_turn()
             if timer is not None:

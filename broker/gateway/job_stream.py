@@ -23,7 +23,7 @@ from ...proto.errors import (
     KafkaError,
     NetworkError,
 )
-from ...proto.forwarding_pb2 import ForwardedPartition
+from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition
 from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH, BrokerId
 from ...proto.kafka_types import STRING_BYTES_MAX
 from ...proto.records_pb2 import Job, Joined, Subscription, TakeJobsRequest, TakeJobsResponse
@@ -32,8 +32,8 @@ from ..groups.coordinator import GroupCoordinator
 from ..peers.forwarder import Forwarder
 from ..security.sasl.exchange import LoginError
 from .caller import Caller
-from .held_jobs import HeldJobs, Timed, give_back
-from .job_source import JobSource, Session
+from .held_jobs import HeldJobs, Timed
+from .job_source import JobSource
 from .membership import Membership
 from .outbox import RESULTS_MAX, Outbox
 
@@ -71,7 +71,9 @@ class JobStream:
         self.outbox = Outbox()
         self.turns = asyncio.Lock()
         self.group_id = subscription.group
-        self.member_id = str(uuid.uuid4())
+        key = subscription.resume_key and f"{caller.view.client.principal} {subscription.resume_key}"
+        self.member_id = str(uuid.uuid5(uuid.NAMESPACE_OID, key) if key else uuid.uuid4())
+        self.generation = subscription.generation
         self._held = HeldJobs(self.outbox, self._spawn, timed)
         if subscription.client_id:
             caller.view.called = subscription.client_id[:MAX_TOPIC_NAME_LENGTH]
@@ -90,13 +92,15 @@ class JobStream:
         :raises KafkaError: the group refuses the member, a request is not valid, or the client has lost a right.
         """
         try:
-            with self._timed():
-                await self._membership.join()
+            if not first.subscription.held:  # otherwise it has joined before, and its locks must not wait
+                with self._timed():
+                    await self._membership.join()
             if self._is_ending:
                 raise self._failure or NetworkError("the client has left")
             self._spawn(self._membership.stay())
             self._known = []
             self.metadata_applied(self._forwarder.image())
+            self._resume(first.subscription.held)
             self._spawn(self._read(first, requests))
             yield TakeJobsResponse(joined=Joined(member_id=self.member_id))
             while (response := await self.outbox.next_response()) is not None:
@@ -110,6 +114,16 @@ class JobStream:
         finally:
             self.close()
             await end_tasks(*self._tasks)
+
+    def _resume(self, held: Iterable[Job]) -> None:
+        led = _by_leader(filter(None, self._known or ()))
+        sources = {(it.topic, it.partition): self._sources[leader][0] for leader in led for it in led[leader]}
+        for job in held:
+            if (source := sources.get((job.record.topic, job.record.partition))) is not None:
+                self._held.add(source, job)
+
+    def held_from(self, source: JobSource) -> list[ForwardedAcknowledgement]:
+        return self._held.taken_from(source)
 
     def end(self, failure: BaseException | None = None) -> None:
         """Takes no more jobs, and ends the stream after the results that are owed."""
@@ -140,7 +154,15 @@ class JobStream:
         for task in self._tasks:
             task.cancel()
         for source, _ in self._sources.values():
-            source.close()
+            source.close(is_interrupted=self._is_interrupted())
+
+    def _is_interrupted(self) -> bool:
+        """True if this broker has ended the stream or its connection, and not for a mistake in a request."""
+        try:
+            self.caller.check_login()
+        except LoginError:
+            return True
+        return self.caller.memory.is_expelled or not isinstance(self._failure, InvalidRequestError | None)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work, name="job-stream")
@@ -175,7 +197,7 @@ class JobStream:
         elif not self._is_ending:
             self.outbox.add_credit(request.take)
 
-    def deliver(self, session: Session, jobs: Sequence[Job]) -> None:
+    def deliver(self, source: JobSource, jobs: Sequence[Job]) -> None:
         """Sends as many as the client wants now, and returns the others to their leader."""
         if not jobs:
             return
@@ -183,19 +205,19 @@ class JobStream:
             self.caller.check_login()
             self._check_rights()
         except (KafkaError, LoginError):
-            give_back(session, jobs)
+            source.give_back(jobs)
             raise
         count = 0 if self.caller.memory.is_full else min(len(jobs), self.outbox.credit)
         if count and not self.caller.may_be_sent(lambda: sum(job.ByteSize() for job in jobs[:count])):
             count = 0
         size_bytes = 0
         for job in jobs[:count]:
-            self._held.add(session, job)
+            self._held.add(source, job)
             size_bytes += self.outbox.add_job(job)
         if count:
             self._unwritten.append(_Unwritten(jobs[count - 1].id, size_bytes, self.caller.memory.hold(size_bytes)))
         if count < len(jobs):
-            give_back(session, jobs[count:])
+            source.give_back(jobs[count:])
 
     def _check_rights(self) -> None:
         """At each request and each delivery (rule 29). It is cheap unless the ACLs have changed."""
@@ -220,7 +242,8 @@ class JobStream:
         for leader in [leader for leader in self._sources if leader not in led]:
             source, task = self._sources.pop(leader)
             task.cancel()
-            source.close()
+            source.set_partitions(())  # which costs no attempt, even if that broker believes that it still leads
+            source.close(is_interrupted=False)
         for leader, partitions in led.items():
             if leader not in self._sources:
                 source = JobSource(self, self._forwarder.links, leader)
@@ -243,4 +266,8 @@ def _topics_of(subscription: Subscription) -> list[str]:
         raise InvalidRequestError(f"the first request needs a subscription with a group and 1 to {TOPICS_MAX} topics")
     if not 0 < len(subscription.group.encode()) <= STRING_BYTES_MAX:
         raise InvalidGroupIdError(f"the subscription needs a group with a name of 1 to {STRING_BYTES_MAX} bytes")
+    if bool(subscription.resume_key) != (subscription.generation > 0) or not all(
+        0 < it.id < 2**62 for it in subscription.held
+    ):
+        raise InvalidRequestError("to resume, give a resume_key, a generation of 1 or more, and the ids of held jobs")
     return sorted(set(subscription.topics))

@@ -12,7 +12,7 @@ from ...cluster.process.bounded_log import BoundedLog
 from ...cluster.process.time_slice import TimeSlice
 from ...proto.errors import ErrorCode, InvalidRecordError, ShareSessionNotFoundError, error_for
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition, ForwardedRequest, ForwardedResponse
-from ...proto.identifiers import TopicIdPartition, topic_id_of
+from ...proto.identifiers import BrokerId, TopicIdPartition, topic_id_of
 from ...proto.records.batch import batches
 from ..peers.decoding import IndexedBatch
 from ..peers.forwarder import Forwarder
@@ -41,12 +41,19 @@ class Leases:
     async def open_session(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
         asked = request.open_session
         if asked.session_id not in held:
-            member = self._share_manager.open(asked.group_id, asked.member_id, asked.user)
-            if isinstance(member, ErrorCode):
-                raise error_for(member)
-            held[asked.session_id] = _Lease(member, self._forwarder)
+            held[asked.session_id] = self._open(asked)
         _lease(held, asked.session_id).set_partitions(asked.partitions)
         return ForwardedResponse()
+
+    def _open(self, asked: ForwardedRequest.OpenSession) -> _Lease:
+        """Takes the place of the member's earlier session, and keeps those of its locks that the client has."""
+        known = self._share_manager.member(asked.group_id, asked.member_id)
+        if known is not None and isinstance(known.gateway, _Lease):
+            return known.gateway.successor(asked)
+        member = self._share_manager.open(asked.group_id, asked.member_id, asked.user)
+        if isinstance(member, ErrorCode):
+            raise error_for(member)
+        return _Lease(member, self._forwarder, asked)
 
     async def take(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
         return await _lease(held, request.take.session_id).take(request.take)
@@ -56,25 +63,28 @@ class Leases:
         return ForwardedResponse(error_codes=await _lease(held, asked.session_id).acknowledge(asked.acknowledgements))
 
     async def close_session(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
-        if (lease := held.pop(request.close_session, None)) is not None:
+        if isinstance(lease := held.pop(request.close_session, None), _Lease):
             try:
-                if request.lost_take and isinstance(lease, _Lease):
+                if request.lost_take and lease.member.gateway is lease:
                     await lease.take_back(request.lost_take)
             finally:
-                lease.close()
+                (lease.close if request.is_interrupted else lease.end)()
         return ForwardedResponse()
 
 
 def _lease(held: Held, session_id: str) -> _Lease:
     lease = held.get(session_id)
-    if not isinstance(lease, _Lease) or lease.member.is_closed:
+    if not isinstance(lease, _Lease) or lease.member.is_closed or lease.member.gateway is not lease:
         raise ShareSessionNotFoundError
     return lease
 
 
 class _Lease:
-    def __init__(self, member: ShareMember, forwarder: Forwarder) -> None:
+    def __init__(self, member: ShareMember, forwarder: Forwarder, asked: ForwardedRequest.OpenSession) -> None:
+        member.gateway = self
         self.member: Final = member
+        self._broker_id, self._generation = BrokerId(asked.broker_id), asked.generation
+        self._is_interrupted = False
         self._forwarder = forwarder
         self._topics: dict[TopicIdPartition, str] = {}
         self._partitions: dict[tuple[str, int], TopicIdPartition] = {}
@@ -82,8 +92,28 @@ class _Lease:
         self._last_take = 0
         self._last_jobs: list[Acquisition] = []  # without their batches
 
+    def is_reachable(self) -> bool:
+        broker = self._forwarder.image().brokers.get(self._broker_id)
+        return not self._is_interrupted and broker is not None and broker.active
+
     def close(self) -> None:
-        self.member.close()
+        """The cluster has interrupted the session. A client that can resume it has the time of one lock for that."""
+        self._is_interrupted = True
+        asyncio.get_running_loop().call_later(self.member.lock_duration_ms / 1000 if self._generation else 0, self.end)
+
+    def end(self) -> None:
+        if self.member.gateway is self:
+            self.member.close()
+
+    def successor(self, asked: ForwardedRequest.OpenSession) -> _Lease:
+        if asked.generation < self._generation:  # from a broker that was paused, and that the client has left
+            raise ShareSessionNotFoundError
+        lease, kept = _Lease(self.member, self._forwarder, asked), defaultdict(set)
+        lease._topics = self._topics
+        for each in asked.kept:
+            kept[each.topic, each.partition].add(each.offset)
+        self.member.keep_only({name: kept[key] for key, name in self._partitions.items()})
+        return lease
 
     def set_partitions(self, partitions: Sequence[ForwardedPartition]) -> None:
         before = self._topics
@@ -121,7 +151,7 @@ class _Lease:
         unsent, sent = {}, []
         for each in acquisitions:
             topic = self._topics.get(each.partition)
-            if topic is None:  # removed in the meantime, which has released its records
+            if topic is None:  # removed in the meantime, which has returned its records
                 continue
             if each.error:
                 jobs.response.failures.add(topic=topic, partition=each.partition.partition, error_code=each.error)
@@ -155,6 +185,10 @@ class _Lease:
     async def acknowledge(self, asked: Sequence[ForwardedAcknowledgement]) -> list[ErrorCode]:
         """One error code for each. A job whose lock has ended does not fail the others."""
         names = [self._partitions.get((each.topic, each.partition)) for each in asked]
+        names = [
+            None if name and self.member.has_passed(name, it.offset) else name
+            for name, it in zip(names, asked, strict=True)
+        ]
         singles = [Acknowledgement(it.offset, it.offset, AcknowledgeType(it.outcome), it.reason) for it in asked]
         grouped = defaultdict(list)
         for name, each in zip(names, singles, strict=True):
@@ -197,7 +231,7 @@ class _Jobs:
         self._bytes_left = asked.max_bytes
         self._record_bytes_max = asked.record_bytes_max
         self._lock_duration_ms = settings.share_record_lock_duration_ms
-        self._is_only_attempt = settings.share_delivery_count_limit == 1
+        self._count_limit = settings.share_delivery_count_limit
         self._time_slice = TimeSlice()
         self._topic, self.partition = "", 0
         self.response: Final = ForwardedResponse()
@@ -232,8 +266,7 @@ class _Jobs:
 
     def _add_one(self, batch: IndexedBatch, place: int, delivery_count: int) -> None:
         job = self.response.jobs.add(delivery_count=delivery_count, lock_duration_ms=self._lock_duration_ms)
-        if self._is_only_attempt:
-            job.is_only_attempt = True
+        job.is_last_attempt = delivery_count >= self._count_limit
         job.record.topic, job.record.partition = self._topic, self.partition
         self._bytes_left -= batch.size_at(place) + len(self._topic) + RECORD_OVERHEAD_BYTES
         try:

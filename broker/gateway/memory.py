@@ -19,6 +19,7 @@ class Memory(Protocol):
     """See `rpc.client_memory.GrpcConnection`."""
 
     user: str
+    is_expelled: bool
 
     @property
     def is_full(self) -> bool: ...

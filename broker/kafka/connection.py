@@ -195,7 +195,7 @@ class Connection(asyncio.BufferedProtocol):
         login = self._login
         if login is not None and login.failure is not None and not self._closing:
             self.log_end(login.failure)  # after a failed login, most clients close the connection themselves
-        self._closing = True
+        by_broker, self._closing = self._closing, True
         if self._throttle is not None:
             self._throttle.cancel()
         queue, self._queue = self._queue, deque()
@@ -210,7 +210,7 @@ class Connection(asyncio.BufferedProtocol):
         self._note_unsent(0)
         self._limits.closed(self)
         self._broker.stalled_producers.closed(self.connection_id)
-        self._broker.share_sessions.connection_closed(self.connection_id)
+        self._broker.share_sessions.connection_closed(self.connection_id, by_broker=by_broker)
         if login is not None:
             login.closed()
         if self.read_ahead_bytes == _TLS_READ_AHEAD_BYTES:

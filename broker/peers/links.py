@@ -128,7 +128,7 @@ class Links:
     def __init__(
         self, broker_id: BrokerId, image: Callable[[], MetadataImage], service: ForwardingService, network: NodeNetwork
     ) -> None:
-        self._broker_id = broker_id
+        self.broker_id = broker_id
         self._image = image
         self._network = network
         self._own = _OwnLink(service, self.spawn)
@@ -140,7 +140,7 @@ class Links:
         """A link that has not ended. :raises NetworkError: the broker is not registered, or this one stops."""
         if self._is_closed:
             raise NetworkError("the broker is stopping")
-        if broker_id == self._broker_id:
+        if broker_id == self.broker_id:
             return self._own
         broker = self._image().brokers.get(broker_id)
         if broker is None or broker.endpoint_for_brokers is None:

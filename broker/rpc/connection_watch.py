@@ -169,7 +169,10 @@ class ConnectionWatch:
         self._forget(known, expelled)
         self._count(now_s, resident_bytes)
         reasons = {_normal(peer_address(peer)): reason for peer, reason in expelled.items()}
+        callers = {each.address: each for each in known}
         for socket_id, connection, reason in self._unwanted(welcome, reasons, now_s):
+            if (caller := callers.get(connection.peer)) is not None:
+                caller.is_expelled = True  # so that its streams know that the client has not left
             self._log.info("grpc_connection_closed peer=%s:%d reason=%s", *connection.peer, reason)
             _shut_down(connection.descriptor, socket_id)
         self._why_all_expelled = ""

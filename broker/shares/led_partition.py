@@ -7,7 +7,7 @@ of arrival before the event loop sleeps again. So no event needs to know which m
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 from zlib import crc32
 
@@ -44,6 +44,8 @@ class AttachedMember(Protocol):
 
     @property
     def lock_duration_ms(self) -> int: ...
+
+    def is_excused(self) -> bool: ...
 
     def retry(self) -> None: ...
 
@@ -176,6 +178,15 @@ class LedPartition:
             return ErrorCode.NONE
         return self.state.until_stored(core.sequence, now_ms + int(STORED_TIMEOUT_MS * self._context.timeout_factor))
 
+    def acknowledge_held(self, member_id: str, kind: AcknowledgeType, kept: Collection[int] = ()) -> None:
+        """Renews or returns all records of the member on its behalf, except those at the offsets `kept`."""
+        if (core := self.state.core) is not None:
+            held = [
+                Acknowledgement(it, it, kind) for each in core.held_ranges(member_id) for it in each if it not in kept
+            ]
+            core.acknowledge(member_id, held, self._context.clock.monotonic_ms())
+            self.changed()
+
     # --- the state writer ------------------------------------------------------------------------------------
 
     def next_write(self) -> StateWrite | None:
@@ -250,6 +261,9 @@ class LedPartition:
         if self.state.core is not None:
             overdue, held = self.state.core.overdue_members(now_ms), {}
             for member in (each for each in self.members if each.member_id in overdue) if overdue else ():
+                if member.is_excused():
+                    self.acknowledge_held(member.member_id, AcknowledgeType.RENEW)
+                    continue
                 member.on_expired(self.partition.topic, member.lock_duration_ms)
                 held[member.member_id] = member.held
             self._context.expired_locks += self.state.core.expire(now_ms, held)

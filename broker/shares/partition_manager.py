@@ -51,8 +51,8 @@ class SharePartitionManager:
     def partitions(self) -> Collection[LedPartition]:
         return self._led.values()
 
-    def has_member(self, group_id: str, member_id: str) -> bool:
-        return (group_id, member_id) in self._members
+    def member(self, group_id: str, member_id: str) -> ShareMember | None:
+        return self._members.get((group_id, member_id))
 
     def open(self, group_id: str, member_id: str, user: str = "") -> ShareMember | ErrorCode:
         """Closes the member's earlier session first. Returns SHARE_SESSION_LIMIT_REACHED beyond the user's share."""

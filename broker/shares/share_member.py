@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
@@ -15,6 +15,15 @@ from .led_partition import LedPartition
 
 if TYPE_CHECKING:
     from .context import ShareContext
+
+LATE_MS: Final = 1_000
+"""A member whose acknowledgement waits for longer is excused, until as long after the response."""
+
+
+class Gateway(Protocol):
+    """The way to a member whose requests another broker passes on."""
+
+    def is_reachable(self) -> bool: ...
 
 
 class Wait(NamedTuple):
@@ -51,12 +60,15 @@ class ShareMember:
         self._reported: dict[TopicIdPartition, ErrorCode] = {}  # the errors in its last response
         self._wait: Wait | None = None
         self._active_ms = context.clock.monotonic_ms()
+        self._acknowledging: list[int] = []  # when the calls began that wait for a write
+        self._excused_until_ms = 0
         self._idle_timer: asyncio.TimerHandle | None = None
         self._on_close: Callable[[], None] | None = None
         self.group_id: Final = group_id
         self.member_id: Final = member_id
         self.held, self.load = 0, 0.0  # as in `Demand`: after its last look for records, and before it
         self.is_closed = False
+        self.gateway: Gateway | None = None
         self.on_expired: Callable[[str, int], None] = lambda topic, lock_ms: None
         """Called when locks of this member expire."""
 
@@ -68,14 +80,29 @@ class ShareMember:
     def lock_duration_ms(self) -> int:
         return self.settings.share_record_lock_duration_ms
 
+    def is_excused(self) -> bool:
+        """True if the cluster may be the reason why the member is silent or has left (rule S9). Then its locks do not
+        expire, and closing it costs no attempt."""
+        now_ms = self._context.clock.monotonic_ms()
+        is_waiting = now_ms < self._excused_until_ms or now_ms - min(self._acknowledging, default=now_ms) > LATE_MS
+        is_reachable = self.gateway is None or self.gateway.is_reachable()
+        # A broker that was paused is out of touch with the controllers until after it has read what members have sent.
+        return is_waiting or not is_reachable or not self._context.replicas.in_touch()
+
+    def has_passed(self, name: TopicIdPartition, offset: int) -> bool:
+        """True below the start offset. Kafka's protocol confirms any acknowledgement there, whoever held the record."""
+        led = self._attached.get(name)
+        return led is not None and led.state.core is not None and offset < led.state.core.start_offset
+
     def change_partitions(self, added: Collection[TopicIdPartition], removed: Collection[TopicIdPartition]) -> None:
-        """Changes the partitions to fetch from. The member's records in a removed partition are released."""
+        """Changes the partitions to fetch from. The member's records in a removed partition lose no attempt."""
         if self.is_closed:
             return
         self._wanted.update(dict.fromkeys(added))
         for name in removed:
             self._wanted.pop(name, None)
             if (led := self._attached.pop(name, None)) is not None:
+                led.acknowledge_held(self.member_id, AcknowledgeType.RETURN)
                 led.detach(self)
         self.retry()
 
@@ -209,6 +236,12 @@ class ShareMember:
                     led.state.core.acknowledge(self.member_id, [returned], now_ms)
                 led.changed()
 
+    def keep_only(self, kept: Mapping[TopicIdPartition, Collection[int]]) -> None:
+        """Takes back all records except those at these offsets. Their delivery does not count."""
+        self.end_wait()
+        for name, led in self._attached.items():
+            led.acknowledge_held(self.member_id, AcknowledgeType.RETURN, kept.get(name, ()))
+
     async def acknowledge(
         self, acknowledgements: Mapping[TopicIdPartition, Sequence[Acknowledgement]]
     ) -> dict[TopicIdPartition, ErrorCode]:
@@ -216,11 +249,17 @@ class ShareMember:
 
         After REQUEST_TIMED_OUT they have been applied, and may still be stored later.
         """
-        self._active_ms = self._context.clock.monotonic_ms()
+        self._active_ms = began_ms = self._context.clock.monotonic_ms()
         outcomes = {name: self._acknowledge(name, each) for name, each in acknowledgements.items()}
         if all(len(led.members) == 1 for led in self._attached.values()):  # no other member could share the write
             self._context.writer.begin(self.group_id)
-        return {name: it if isinstance(it, ErrorCode) else await it for name, it in outcomes.items()}
+        self._acknowledging.append(began_ms)
+        try:
+            return {name: it if isinstance(it, ErrorCode) else await it for name, it in outcomes.items()}
+        finally:
+            self._acknowledging.remove(began_ms)
+            if (now_ms := self._context.clock.monotonic_ms()) - began_ms > LATE_MS:
+                self._excused_until_ms = now_ms + LATE_MS
 
     def _acknowledge(
         self, name: TopicIdPartition, acknowledgements: Sequence[Acknowledgement]
@@ -253,12 +292,16 @@ class ShareMember:
                 led.state.core.release(self.member_id, self._context.clock.monotonic_ms())
         self.close()
 
-    def close(self) -> None:
-        """Releases all records of the member at once."""
+    def close(self, *, by_broker: bool = False) -> None:
+        """Releases all records of the member at once. They lose no attempt if the broker has ended the session."""
         if self.is_closed:
             return
         self.end_wait()
-        self.change_partitions((), [*self._wanted, *self._attached])
+        if by_broker or self.is_excused():
+            self.keep_only({})
+        for led in self._attached.values():
+            led.detach(self)
+        self._wanted, self._attached = {}, {}
         self.is_closed = True
         self._unregister(self)
         if self._idle_timer is not None:

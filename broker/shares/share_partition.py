@@ -177,6 +177,9 @@ class SharePartition:
         """True if the member holds any record."""
         return bool(self._held_by(member_id))
 
+    def held_ranges(self, member_id: str) -> list[range]:
+        return [range(run.first_offset, run.last_offset + 1) for run in self._held_by(member_id)]
+
     def holding(self, member_id: str) -> tuple[int, float]:
         """This partition's part of `Demand.held` and `Demand.load`."""
         runs, limit = self._held_by(member_id), self.rules.delivery_count_limit
@@ -336,7 +339,8 @@ class SharePartition:
         if count >= rules.delivery_count_limit:
             self._archive(run, reason)
             return
-        pause_ms = backoff_ms(rules, run.first_offset, count)
+        is_first_crash = crashed_with > 0 and not run.status.is_suspect  # which is rarely the record's fault
+        pause_ms = 0 if is_first_crash else backoff_ms(rules, run.first_offset, count)
         weight = max(weight_of(count, rules.delivery_count_limit), weight_after_crash(run.status.weight, crashed_with))
         status = Status(_AVAILABLE, count, "", now_ms + pause_ms, crashed_with > 0, self.sequence + 1, weight=weight)
         self._change(run, status)

@@ -22,8 +22,9 @@ from ..structs import BrokerAddress
 class JobStream:
     """A stream that has joined the group. It lives on one event loop."""
 
-    def __init__(self, call: Any, address: BrokerAddress, log_in_at_s: float) -> None:
+    def __init__(self, call: Any, address: BrokerAddress, subscription: pb.Subscription, log_in_at_s: float) -> None:
         self.address = address
+        self.subscription = subscription
         self.log_in_at_s = log_in_at_s  # before its login ends, by the event loop's clock
         self._call = call
         self._requests: asyncio.Queue[pb.TakeJobsRequest | None] = asyncio.Queue()
@@ -40,7 +41,7 @@ class JobStream:
         stub = channels.stub(address)
         if channels.logs_in:  # unlike a stream, a single call logs in if that is due, and again if it is refused
             await single_call(stub.GetMetadata, MetadataRequest(), timeout_ms)
-        stream = cls(stub.TakeJobs(wait_for_ready=False), address, _next_login_s(channels))
+        stream = cls(stub.TakeJobs(wait_for_ready=False), address, subscription, _next_login_s(channels))
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 with suppress(grpc.RpcError, asyncio.InvalidStateError):  # reading tells why

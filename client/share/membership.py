@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import uuid
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
@@ -69,7 +70,7 @@ class Membership:
                 return
             earlier, self._keeper = self._keeper, None
             await end_tasks(earlier)
-            self._keeper = asyncio.create_task(self._keep(subscription, stream, self._run(stream)))
+            self._keeper = asyncio.create_task(self._keep(subscription, stream, self._on_joined(stream)))
             for name in topics:
                 if self._cluster.cache.topic(name) is None:  # a misspelt name would look like an empty queue
                     logger.warning("subscribed_topic_missing topic=%s: the consumer waits until it is created", name)
@@ -85,13 +86,21 @@ class Membership:
         await end_tasks(self._keeper, *self._logins)
         await self._cluster.close()
 
-    def _run(self, stream: JobStream) -> asyncio.Task[KafkaError]:
-        running = self._on_joined(stream)
+    async def resume(self, ended: JobStream, error: KafkaError, held: Sequence[pb.Job]) -> JobStream:
+        """Opens a stream that has the locks of these jobs, even after `leave`. :raises KafkaError: like `subscribe`"""
+        if _is_refusal(error):
+            raise error
+        self._failed.add(ended.address)
+        await self._pause(error)
+        del ended.subscription.held[:]
+        ended.subscription.held.extend(held)
+        return await self._join_in_time(ended.subscription)
+
+    def keep_login(self, stream: JobStream, running: asyncio.Task[KafkaError]) -> None:
         if self._cluster.channels.logs_in:
             task = asyncio.create_task(self._stay_logged_in(stream, running))
             self._logins.add(task)
             task.add_done_callback(self._logins.discard)
-        return running
 
     async def _stay_logged_in(self, stream: JobStream, running: asyncio.Task[KafkaError]) -> None:
         """Renews a stream's login, even after `leave` or its replacement: it still holds the locks of running jobs."""
@@ -127,7 +136,7 @@ class Membership:
                 await self._recover(running.result())
             # A stream that still works is used until the next one has joined.
             stream = await self._join_again(subscription)
-            running = self._run(stream)
+            running = self._on_joined(stream)
 
     async def _watch(self, subscription: pb.Subscription, stream: JobStream, running: asyncio.Task[KafkaError]) -> None:
         """Returns when the stream has ended, or its broker leads none of the partitions."""
@@ -173,8 +182,11 @@ class Membership:
         await self._cluster.refresh(subscription.topics)
         address = self._choose(subscription)
         timeout_ms = min(_JOIN_MS_MAX, self._config.request_timeout_ms)
+        subscription.generation += 1
+        own = pb.Subscription(resume_key=uuid.uuid4().hex)
+        own.MergeFrom(subscription)  # one that resumes a stream has its key
         try:
-            return await JobStream.join(self._cluster.channels, address, subscription, timeout_ms)
+            return await JobStream.join(self._cluster.channels, address, own, timeout_ms)
         except KafkaError:
             self._failed.add(address)
             raise

@@ -51,7 +51,7 @@ class ShareRuntime:
         self._now_ms = SystemClock().monotonic_ms
         self._membership: Membership | None = None
         self._streams: dict[Session, JobStream] = {}
-        self._tasks: set[asyncio.Task[KafkaError]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._step_at_ms = math.inf
         self._refusal: KafkaError | None = None  # for the next `take`
@@ -199,25 +199,47 @@ class ShareRuntime:
     def _joined(self, stream: JobStream) -> asyncio.Task[KafkaError]:
         with self._lock:
             session = self._core.open(self._now_ms())
-            self._streams[session], self._refusal = stream, None
+            self._refusal = None
             if self.is_stopped:
                 self._core.retire(self._now_ms())
-        task = asyncio.create_task(self._run(session, stream))
+        running = self._start(session, stream)
+        task = asyncio.create_task(self._run(session, running))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        self._step()
-        return task
+        return running
 
-    async def _run(self, session: Session, stream: JobStream) -> KafkaError:
+    def _start(self, session: Session, stream: JobStream) -> asyncio.Task[KafkaError]:
+        assert self._membership is not None
+        self._streams[session] = stream
+        running = asyncio.create_task(stream.run(partial(self._receive, session)))
+        self._membership.keep_login(stream, running)
+        self._step()
+        return running
+
+    async def _run(self, session: Session, running: asyncio.Task[KafkaError]) -> None:
+        """Lasts as long as the session. If its stream ends while it has jobs, another one takes over their locks."""
+        assert self._membership is not None
         error: KafkaError = KafkaTimeoutError("the consumer was closed before the broker had responded")
         try:
-            error = await stream.run(partial(self._receive, session))
+            with suppress(KafkaError, TimeoutError):
+                while True:
+                    error = await running
+                    with self._lock:
+                        if session is self._core.current:
+                            self._core.retire(self._now_ms())
+                        held, waited_ms = session.held(), max(0, self._now_ms() - session.waits_since_ms)
+                    if not held:
+                        return
+                    async with asyncio.timeout((self.config.request_timeout_ms - waited_ms) / 1000):
+                        stream = await self._membership.resume(self._streams[session], error, held)
+                    with self._lock:
+                        session.resume(self._now_ms())
+                    running = self._start(session, stream)
         finally:
             with self._lock:
                 self._core.end(session, error)
                 del self._streams[session]
             self._step()
-        return error
 
     def _receive(self, session: Session, response: pb.TakeJobsResponse) -> None:
         for warning in response.warnings:

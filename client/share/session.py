@@ -3,7 +3,7 @@
     arrived --> begun --> has an outcome --> done (the broker has stored the outcome, or failed to)
        +--> returned
 
-A job that was begun is lost if its lock cannot be renewed, its stream ends, or its outcome is not stored.
+A job that was begun is lost if its lock cannot be renewed, its stream cannot be resumed, or its outcome is not stored.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ class Delivery:
     begun_ms: int = 0
     holder: object = None  # the thread or task that took it
     outcome: pb.Outcome.ValueType | None = None
+    reason: str = ""
     is_done: bool = False
     error: KafkaError | None = None  # why its outcome was not stored
     lost: KafkaError | None = None  # the first sign that another member may get it
@@ -51,7 +52,7 @@ class Changes:
 
 
 class Session:
-    """The state of one stream. Job ids and locks are valid only on the stream that brought them."""
+    """The state of one stream. Job ids and locks are valid only on it, and on those that resume it."""
 
     def __init__(self, changes: Changes) -> None:
         self.credit = 0  # how many more jobs the broker may send
@@ -62,7 +63,7 @@ class Session:
         self._must_stop = False
         self._locked: dict[int, Delivery] = {}  # begun, and to be renewed
         self._unsent: list[pb.Acknowledgement] = []
-        self._unconfirmed: dict[tuple[int, int], tuple[int, Delivery]] = {}  # by job id and outcome; oldest first
+        self._unconfirmed: dict[tuple[int, pb.Outcome.ValueType], tuple[int, Delivery]] = {}  # oldest first
 
     @property
     def is_idle(self) -> bool:
@@ -81,6 +82,22 @@ class Session:
     def unconfirmed(self) -> list[Delivery]:
         """The deliveries whose outcomes are not stored yet."""
         return [each for (_, outcome), (_, each) in self._unconfirmed.items() if outcome == each.outcome]
+
+    def held(self) -> list[pb.Job]:
+        """Names the jobs whose locks a stream that resumes this one must take over."""
+        jobs = (each.job for each in {*self._locked.values(), *(each for _, each in self._unconfirmed.values())})
+        places = ((job.id, job.record.topic, job.record.partition, job.record.offset) for job in jobs)
+        return [pb.Job(id=it[0], record=pb.Record(topic=it[1], partition=it[2], offset=it[3])) for it in sorted(places)]
+
+    def resume(self, now_ms: int) -> None:
+        """Repeats all that has no result on the new stream, and renews all locks to learn which are left."""
+        self.credit, self.send_by_ms, self.renew_at_ms = 0, now_ms, now_ms
+        self._unsent = [
+            pb.Acknowledgement(job_id=job_id, outcome=outcome, reason=delivery.reason)
+            for (job_id, outcome), (_, delivery) in self._unconfirmed.items()
+        ]
+        for delivery in self._locked.values():
+            delivery.renew_at_ms = now_ms
 
     def arrive(self, job: pb.Job, now_ms: int) -> Delivery:
         self.credit -= 1
@@ -104,7 +121,7 @@ class Session:
             self.finish(delivery, self.ended)
             return
         # The text of an exception can have surrogates, which protobuf refuses.
-        reason = reason and reason[:_REASON_LENGTH_MAX].encode(errors="replace").decode()
+        delivery.reason = reason = reason and reason[:_REASON_LENGTH_MAX].encode(errors="replace").decode()
         self.send_by_ms = min(self.send_by_ms, by_ms)
         self._unconfirmed[delivery.job.id, outcome] = (now_ms, delivery)
         self._unsent.append(pb.Acknowledgement(job_id=delivery.job.id, outcome=outcome, reason=reason))

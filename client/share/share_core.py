@@ -107,7 +107,7 @@ class ShareCore:
             return
         if delivery.outcome is None:
             delivery.outcome = outcome
-            if now_ms - delivery.begun_ms <= PACE_WINDOW_MS and not delivery.job.is_only_attempt:
+            if now_ms - delivery.begun_ms <= PACE_WINDOW_MS and not delivery.job.is_last_attempt:
                 self._finished_ms.append(now_ms - self._paused_ms)
             by_ms = now_ms + LINGER_MS if self._ready and outcome != pb.RETURN else now_ms
             delivery.session.acknowledge(delivery, outcome, reason, now_ms, by_ms)
@@ -157,10 +157,13 @@ class ShareCore:
             session.confirm(result)
         for job in response.jobs:
             delivery = session.arrive(job, now_ms)
-            if session is self.current:
-                self._ready.append(delivery)
-            else:
+            if session is not self.current:
                 _return(delivery, now_ms)
+            elif job.is_last_attempt and len(self._ready) >= (self._free or self._claims):
+                self._finished_ms.clear()  # if this process died, a job that it never began would be archived
+                _return(delivery, now_ms)
+            else:
+                self._ready.append(delivery)
         if response.stopped:
             session.credit = 0
 

@@ -148,6 +148,22 @@ def test_a_worker_reports_the_job_that_it_lost_with_its_broker_and_goes_on_at_an
         job.accept().get()
 
 
+def test_the_job_of_a_killed_worker_comes_back_on_a_quiet_queue_without_a_pause(klamm: Kit) -> None:
+    with Admin() as admin:
+        admin.ensure_queue("mails")
+        admin.alter_configs([ConfigResource("group", "mails", {"share.retry.backoff.ms": "600000"})])
+    klamm.topic("mails").seed(["first"])
+    text = (
+        "from klamm.client import *; job = next(ShareConsumer('mails', group_id='mails')); print(flush=True); input()"
+    )
+    with subprocess.Popen([sys.executable, "-c", text], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+        assert program.stdout is not None and program.stdout.readline()
+        with ShareConsumer("mails", group_id="mails") as queue:
+            program.kill()
+            with next_job(queue) as job:
+                assert job.delivery_count == 2
+
+
 def test_a_cancelled_worker_releases_its_job_and_its_accepts_are_stored(klamm: Kit) -> None:
     mails = klamm.topic("mails")
 

@@ -67,7 +67,7 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
     if request.share_session_epoch == INITIAL_EPOCH:
         key, broker = (request.group_id, request.member_id), context.broker
         # A new session ends the member's last one, which costs each of its records an attempt.
-        if broker.share_manager.has_member(*key) and not broker.share_sessions.is_of(*key, context.client):
+        if broker.share_manager.member(*key) and not broker.share_sessions.is_of(*key, context.client):
             return Refusal(ErrorCode.GROUP_AUTHORIZATION_FAILED, "another client has a session with this member id")
         member = context.shares.open(*key)
         if isinstance(member, ErrorCode):
@@ -84,7 +84,7 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
         session.member.close()
         return Refusal(ErrorCode.INVALID_REQUEST, "the share session has more partitions than the client may see")
     if (added or forgotten) and not context.broker.share_sessions.count(session):
-        session.member.close()
+        session.member.close(by_broker=True)
         return Refusal(ErrorCode.SHARE_SESSION_LIMIT_REACHED, "the user's share sessions have too many partitions")
     return session
 

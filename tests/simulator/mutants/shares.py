@@ -12,6 +12,7 @@ from klamm.broker.shares.dead_letter_writer import DeadLetterWriter
 from klamm.broker.shares.leased_state import LeasedState
 from klamm.broker.shares.led_partition import LedPartition
 from klamm.broker.shares.record_runs import RecordRuns
+from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.share_partition import SharePartition
 from simulator.mutants.mutant import Change, Mutant, rewrite
 from simulator.oracles.breach import Rule
@@ -64,6 +65,13 @@ MUTANTS: Final = (
         "KAFKA-20736",
         ("S8",),
         rewrite(LedPartition, "detach", ("if self.state.core is not None:", "if False:")),
+    ),
+    _mutant(
+        "closed_connection_costs_an_attempt",
+        "The records of a member lose an attempt when the broker itself closes its connection.",
+        "Restarts archive jobs that have never failed.",
+        ("S9",),
+        rewrite(ShareMember, "close", ("by_broker or ", "")),
     ),
     # --- stored state --------------------------------------------------------------------------------------------
     _mutant(

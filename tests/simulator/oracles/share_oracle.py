@@ -1,4 +1,4 @@
-"""Rules S1 to S4, S7 and S8: follows each record of a share group through its deliveries.
+"""Rules S1 to S4, and S7 to S9: follows each record of a share group through its deliveries.
 
 It sees what leaders deliver and which acknowledgements they apply, even if the response is lost, and keeps its own
 account of locks and counts. A record is known by its place and its value, since an unclean election gives offsets out
@@ -49,6 +49,7 @@ class Delivery:
     count: int
     due_ms: int  # the end of the lock; after the delivery, of the pause
     has_ended: bool = False
+    is_free: bool = False  # it has ended in a way that costs no attempt
 
 
 def values_of(acquisition: Acquisition) -> dict[int, bytes | None]:
@@ -78,6 +79,7 @@ class ShareOracle:
         self._has_seen_reset = False
         hooks.after(ShareFetchBuilder, "take_from", self._acquired)
         hooks.around(LedPartition, "acknowledge", self._acknowledge)
+        hooks.after(LedPartition, "acknowledge_held", self._excused)
 
     def resets(self, number: int) -> None:
         """An operator's request to set the start offset is under way, so records may come again."""
@@ -122,6 +124,8 @@ class ShareOracle:
                 self._report("S4", f"{event} before the end of its pause")
             else:
                 self._report("S1", f"{event} while {earlier.member_id} held it")
+        elif earlier is not None and earlier.is_free and count > earlier.count:
+            self._report("S9", f"{event}, though {earlier.member_id} had not failed at it")
         elif not job.next_count <= count <= self._rules.delivery_count_limit:
             self._report("S4", f"{event}, not from {job.next_count} to {self._rules.delivery_count_limit}")
 
@@ -144,9 +148,18 @@ class ShareOracle:
                     self._apply(held, kind)
         return outcome
 
+    def _excused(self, _: None, led: LedPartition, member_id: str, kind: AcknowledgeType, *__: object) -> None:
+        """The leader renews the locks of a member that it has kept waiting."""
+        now_ms = self._now_ms()
+        for each in self._epochs[led.name.partition, led.state.state_epoch].values():
+            is_held = each.member_id == member_id and not each.has_ended and now_ms <= each.due_ms + _TIMER_MS
+            if is_held and kind is AcknowledgeType.RENEW:
+                each.due_ms = now_ms + self._rules.lock_duration_ms
+
     def _apply(self, delivery: Delivery, kind: AcknowledgeType) -> None:
         self.applied.append((delivery, kind))
         delivery.has_ended = kind is not AcknowledgeType.RENEW
+        delivery.is_free = kind is AcknowledgeType.RETURN
         delivery.due_ms = self._now_ms()
         if kind is AcknowledgeType.RENEW:
             delivery.due_ms += self._rules.lock_duration_ms
@@ -172,13 +185,15 @@ class ShareOracle:
         member_id: str,
         numbers: Collection[int],
         change: Callable[[], object],
+        *,
+        by_cluster: bool = False,
     ) -> None:
         """Calls `change`, after which the member's session at this leader has these partitions."""
         self._sessions[share_manager.context, member_id] = numbers
         for (number, _), epoch in self._epochs.items():
             for each in () if number in numbers else epoch.values():
                 if each.member_id == member_id and each.leader is share_manager.context and not each.has_ended:
-                    each.has_ended, each.due_ms = True, 0
+                    each.has_ended, each.is_free, each.due_ms = True, by_cluster and self._now_ms() < each.due_ms, 0
         change()
         for led in share_manager.partitions:
             if led.name.partition not in numbers and led.state.core is not None and led.state.core.holds(member_id):

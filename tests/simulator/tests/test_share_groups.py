@@ -7,7 +7,7 @@ from simulator.worlds.shares import play
 
 
 @pytest.mark.parametrize("seed", range(2, 5))
-def test_s1_s2_s3_s4_s5_s6_s7_and_s8_hold_whatever_is_lost_moved_or_damaged(seed: int) -> None:
+def test_s1_s2_s3_s4_s5_s6_s7_s8_and_s9_hold_whatever_is_lost_moved_or_damaged(seed: int) -> None:
     world = play(seed)
     assert any(job.final_by is not None for job in world.oracle.jobs.values())
 

@@ -105,7 +105,7 @@ class Member:
                 await asyncio.sleep(random.choice((0.1, 0.4)))
             if len(numbers) > 1 and random.random() < 0.1:
                 self._change(session, random.sample(numbers, random.choice((1, len(numbers)))))
-        self._disconnect()
+        self._disconnect(by_broker=random.random() < 0.3)
 
     async def _take_turn(self, session: _Session) -> bool:
         """Fetches, and decides on what it got. False if the session is of no more use."""
@@ -187,13 +187,14 @@ class Member:
             removed = [name for number, name in names.items() if number not in numbers]
             change = partial(session.member.change_partitions, added, removed)
             self.world.oracle.change_session(
-                self.world.brokers[session.broker_id].share_manager, self.member_id, numbers, change
+                self.world.brokers[session.broker_id].share_manager, self.member_id, numbers, change, by_cluster=True
             )
 
-    def _disconnect(self) -> None:
+    def _disconnect(self, *, by_broker: bool = False) -> None:
         for session in filter(self._is_open, self._sessions):
+            close = partial(session.member.close, by_broker=by_broker)
             self.world.oracle.change_session(
-                self.world.brokers[session.broker_id].share_manager, self.member_id, (), session.member.close
+                self.world.brokers[session.broker_id].share_manager, self.member_id, (), close, by_cluster=by_broker
             )
         self._sessions.clear()
 

@@ -95,10 +95,10 @@ class ShareSessions:
             self._by_connection.setdefault(connection_id, {})[session] = None
         return session
 
-    def connection_closed(self, connection_id: int) -> None:
+    def connection_closed(self, connection_id: int, *, by_broker: bool = False) -> None:
         """Releases the records of the connection's members at once, instead of when their locks end."""
         for session in tuple(self._by_connection.get(connection_id, ())):
-            session.member.close()
+            session.member.close(by_broker=by_broker)
 
     def _forget(self, session: ShareSession) -> None:
         del self._sessions[session.member.group_id, session.member.member_id]

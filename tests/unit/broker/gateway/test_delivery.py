@@ -12,7 +12,7 @@ from harness.kafka_listener import soon
 from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from klamm.broker.gateway import reading
 from klamm.broker.gateway.caller import Caller
-from klamm.broker.gateway.job_source import JobSource, Session
+from klamm.broker.gateway.job_source import JobSource
 from klamm.broker.gateway.leases import Leases
 from klamm.broker.gateway.memory import RESPONSE_BYTES, reserved
 from klamm.broker.gateway.outbox import Outbox
@@ -29,7 +29,7 @@ GZIP = 1
 class Client:
     """A connection that can buffer three responses of the usual size. Implements `Taker`."""
 
-    group_id, member_id, leader_count = GROUP, "a", 1
+    group_id, member_id, leader_count, generation = GROUP, "a", 1, 0
 
     def __init__(self, it: ShareLeader) -> None:
         large = it.broker.replica_manager.large_responses
@@ -60,7 +60,10 @@ class Client:
         source.set_partitions([ForwardedPartition(topic=topic, topic_id=self._it.partition(0, topic).topic_id.bytes)])
         return source
 
-    def deliver(self, session: Session, jobs: Sequence[Job]) -> None:
+    def held_from(self, source: JobSource) -> list[Any]:
+        return []
+
+    def deliver(self, source: JobSource, jobs: Sequence[Job]) -> None:
         self.jobs += jobs
         self.outbox.add_credit(-len(jobs))
 
@@ -77,7 +80,7 @@ async def test_a_job_that_is_on_its_way_when_its_stream_ends_loses_no_attempt(it
     await it.fill(2)
     await soon(lambda: len(client.responses) == 2)
     running.cancel()
-    source.close()
+    source.close(is_interrupted=False)
     await soon(lambda: not it.share_manager.members)
     other, counts = it.member("b"), {}
     while len(counts) < 3:

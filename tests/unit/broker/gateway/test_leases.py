@@ -19,7 +19,7 @@ from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from klamm.proto.identifiers import TopicIdPartition
 
 PARTITION = TopicIdPartition(uuid4(), 0)
-EXPIRED = 7
+EXPIRED, FINISHED = 7, 3
 
 
 class FakeMember:
@@ -34,6 +34,9 @@ class FakeMember:
     def change_partitions(self, added: object, removed: object) -> None:
         pass
 
+    def has_passed(self, name: object, offset: int) -> bool:
+        return offset == FINISHED
+
     async def acquire(self, limits: object) -> list[Acquisition]:
         return [Acquisition(PARTITION, ErrorCode.NONE, self._data, (AcquiredRange(0, 5, 1),))]
 
@@ -47,7 +50,7 @@ class FakeMember:
         async def respond() -> ForwardedResponse:
             async with asyncio.TaskGroup() as tasks:
                 forwarder: Any = SimpleNamespace(batches=BatchCache(), links=SimpleNamespace(spawn=tasks.create_task))
-                share_manager: Any = SimpleNamespace(open=lambda *_: self)
+                share_manager: Any = SimpleNamespace(open=lambda *_: self, member=lambda *_: None)
                 leases, held = Leases(share_manager, forwarder), {}
                 partitions = [{"topic": "jobs", "topic_id": PARTITION.topic_id.bytes}]
                 await leases.open_session(ForwardedRequest(open_session={"partitions": partitions}), held)
@@ -78,7 +81,7 @@ def test_a_batch_that_cannot_be_decoded_is_a_failed_attempt() -> None:
 
 def test_an_expired_lock_does_not_fail_the_other_acknowledgements() -> None:
     member = FakeMember()
-    asked = [{"topic": "jobs", "offset": offset, "outcome": records_pb2.ACCEPT} for offset in (8, EXPIRED, 6)]
+    asked = [{"topic": "jobs", "offset": offset, "outcome": records_pb2.ACCEPT} for offset in (8, EXPIRED, 6, FINISHED)]
     errors = member.serve("acknowledge", acknowledgements=asked).error_codes
-    assert errors == [ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE, ErrorCode.NONE]
+    assert errors == [ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE] * 2
     assert member.applied == [(8, 8, AcknowledgeType.ACCEPT), (6, 6, AcknowledgeType.ACCEPT)]

@@ -382,6 +382,20 @@ async def test_the_lease_follows_the_time_that_the_coordinator_takes(it: ShareLe
     await soon(lambda: it.store.snapshots[it.partition()].lease_ms == LEASE_MS)
 
 
+@with_share_leader()
+async def test_s9_locks_do_not_expire_while_the_member_waits_for_a_late_write(it: ShareLeader) -> None:
+    member = it.member("a")
+    await it.fill(2)
+    await take(member)
+    it.store.may_write.clear()
+    accept = say(it, member, 0, 0, ACCEPT)
+    await waits(accept)
+    it.skip(member.lock_duration_ms + 1)
+    it.store.may_write.set()
+    await accept
+    assert await say(it, member, 1, 1, ACCEPT) is ErrorCode.NONE
+
+
 @with_share_leader(racks=("", ""))
 async def test_the_end_of_the_leadership_ends_waits_and_locks(it: ShareLeader) -> None:
     await it.broker.create_topic("copied", [1, 2])

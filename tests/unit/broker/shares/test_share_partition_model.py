@@ -26,6 +26,7 @@ class Record:
     member_id: str = ""
     due_ms: int = 0
     is_stored: bool = True
+    is_suspect: bool = False  # during a delivery, as the machine says
 
 
 class Comparison:
@@ -65,6 +66,9 @@ class Comparison:
             assert record.due_ms <= self.now_ms
             assert count < self.rules.delivery_count_limit or len(acquired) == 1
             self.records[offset] = Record(ACQUIRED, count, demand.member_id, self.now_ms + self.rules.lock_duration_ms)
+            self.records[offset].is_suspect = any(
+                it.status.is_suspect for it in self.machine._records.between(offset, offset)
+            )
 
     def acknowledge(self, kind: AcknowledgeType | None = None) -> None:
         held = [offset for offset, record in self.records.items() if record.state is ACQUIRED]
@@ -79,7 +83,7 @@ class Comparison:
         for offset in offsets if holds_all else ():
             self.end_delivery(offset, kind)
 
-    def end_delivery(self, offset: int, kind: AcknowledgeType) -> None:
+    def end_delivery(self, offset: int, kind: AcknowledgeType, *, is_crash: bool = False) -> None:
         record, rules = self.records[offset], self.rules
         if kind is AcknowledgeType.RENEW:
             record = replace(record, due_ms=self.now_ms + rules.lock_duration_ms)
@@ -87,6 +91,7 @@ class Comparison:
             record = Record(AVAILABLE, record.count - 1)
         elif kind is AcknowledgeType.RELEASE and record.count < rules.delivery_count_limit:
             pause_ms = min(rules.retry_backoff_ms * 2 ** (record.count - 1), rules.retry_backoff_max_ms)
+            pause_ms = 0 if is_crash and not record.is_suspect else pause_ms
             record = Record(AVAILABLE, record.count, due_ms=self.now_ms + pause_ms, is_stored=False)
         elif kind in (AcknowledgeType.RELEASE, AcknowledgeType.REJECT) and rules.has_dead_letters:
             record = Record(ARCHIVING, record.count, is_stored=False)
@@ -99,14 +104,14 @@ class Comparison:
         self.machine.release(member_id, self.now_ms, self.machine.holding(member_id)[0])
         for offset, record in self.records.items():
             if record.member_id == member_id:
-                self.end_delivery(offset, AcknowledgeType.RELEASE)
+                self.end_delivery(offset, AcknowledgeType.RELEASE, is_crash=True)
 
     def wait(self) -> None:
         self.now_ms += self.random.choice((1, 2, 12))
         self.machine.expire(self.now_ms, {})
         for offset, record in self.records.items():
             if record.state is ACQUIRED and record.due_ms <= self.now_ms:
-                self.end_delivery(offset, AcknowledgeType.RELEASE)
+                self.end_delivery(offset, AcknowledgeType.RELEASE, is_crash=True)
 
     def store(self) -> None:
         if (write := self.machine.next_write()) is not None:

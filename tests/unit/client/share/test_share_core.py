@@ -24,6 +24,7 @@ class World:
         self.now_ms = 0
         self.session = self.core.open(0)
         self.delivered = self.messages = 0
+        self.is_last = False  # whether jobs come for their last attempt
 
     def ask(self, holder: str = "main") -> Taker:
         taker = Taker(holder, lambda: None)
@@ -31,7 +32,10 @@ class World:
         return taker
 
     def deliver(self, count: int, session: Session | None = None) -> None:
-        jobs = [pb.Job(id=self.delivered + 1 + each, lock_duration_ms=LOCK_MS) for each in range(count)]
+        jobs = [
+            pb.Job(id=self.delivered + 1 + each, lock_duration_ms=LOCK_MS, is_last_attempt=self.is_last)
+            for each in range(count)
+        ]
         self.delivered += count
         self.core.receive(session or self.session, pb.TakeJobsResponse(jobs=jobs), self.now_ms)
 
@@ -86,6 +90,23 @@ def test_it_asks_for_one_job_for_each_caller_that_waits_and_wakes_them_in_order(
 @pytest.mark.parametrize(("each_ms", "max_prefetch", "stock"), [(81, 500, 0), (10, 500, 9), (0, 20, 20), (10, 0, 0)])
 def test_it_fetches_ahead_only_what_it_finishes_soon(each_ms: int, max_prefetch: int, stock: int) -> None:
     assert World(max_prefetch=max_prefetch).work(100, each_ms) == stock
+
+
+def test_it_keeps_no_job_waiting_that_has_its_last_attempt() -> None:
+    world = World()
+    world.is_last = True
+    assert world.work(20, 0) == 0
+    world.sent()
+    world.deliver(1)
+    assert world.sent()[1] == [(21, RETURN)]
+
+
+def test_a_resumed_session_repeats_what_has_no_result_and_renews_its_locks() -> None:
+    world = World()
+    world.begin("a"), world.settle(world.begin("b"), REJECT), world.sent()
+    assert [job.id for job in world.session.held()] == [1, 2]
+    world.session.resume(world.now_ms)
+    assert world.sent()[1] == [(2, REJECT), (1, RENEW)]
 
 
 def test_short_jobs_share_their_messages() -> None:

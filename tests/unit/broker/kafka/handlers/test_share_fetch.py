@@ -203,6 +203,19 @@ async def test_records_come_back_together_after_an_orderly_close_and_halved_afte
 
 
 @with_share_leader()
+async def test_s9_a_connection_that_the_broker_closes_costs_no_attempt(it: ShareLeader) -> None:
+    async with listening(it) as served:
+        await it.fill(1)
+        async with member_of(it, served) as member:
+            await member.fetch()
+            for connection in tuple(served.listener.limits.connections):
+                connection.abort("the broker is cut off")
+            await soon(lambda: not it.share_manager.members)
+        async with member_of(it, served, "b") as other:
+            assert acquired(await other.fetch()) == [(0, 0, 1)]
+
+
+@with_share_leader()
 async def test_a_session_outlives_a_connection_that_it_has_left(it: ShareLeader) -> None:
     async with listening(it) as served, served.client() as later:
         await it.fill(1)
