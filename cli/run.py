@@ -23,7 +23,7 @@ from ..deploy.machine.node_process import dismiss_reaper, start_reaper
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..deploy.machine.standing_cluster import FOLDER_VARIABLE, ClusterPlan, StandingCluster, exists
-from ..testing.environment import Addresses, login_variables, variables_for
+from ..testing.environment import USUAL_VARIABLES, Addresses, login_variables, variables_for
 from ..testing.options import parse_variables
 from ..testing.relay import Relay
 from .arguments import parse_each
@@ -68,7 +68,8 @@ def run(
         check_registry_extra()
     first_id = 1 if first_broker_id is None else first_broker_id
     plan = ClusterPlan(brokers, 1, testing=True, first_broker_id=first_id, settings=read_settings(settings))
-    environment = dict(os.environ)
+    # An inherited address, such as that of a schema registry, would point the program at another cluster.
+    environment = {name: value for name, value in os.environ.items() if name not in {*USUAL_VARIABLES, *templates}}
     with ExitStack() as stack:
 
         def reserve(port: int = 0) -> int:

@@ -68,6 +68,7 @@ def test_logins_are_refused():
 BESIDE_A_CLUSTER = """
 set -e
 test "$BROKERS" = 127.0.0.1:PORT
+test -z "$SCHEMA_REGISTRY_URL"
 echo "$KLAMM_FOLDER" > folder
 python -c 'import test_orders; test_orders.test_an_order_is_stored()'
 klamm status
@@ -126,7 +127,10 @@ def test_containers_start_without_docker(tmp_path: Path, port: int, file: str, m
     run_pytest(tmp_path, outcome, file, "-Wignore", *options_of(sample("suite-containers-command")))
 
 
-def test_run_returns_the_exit_code_and_leaves_nothing(tmp_path: Path, port: int) -> None:
+def test_run_returns_the_exit_code_and_leaves_nothing(
+    tmp_path: Path, port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SCHEMA_REGISTRY_URL", "http://127.0.0.1:1")
     (tmp_path / "suite.sh").write_text(BESIDE_A_CLUSTER.replace("PORT", str(port)))
     command = sample("suite-run", {"9092": port, "-- go test ./...": "--env BROKERS -- sh suite.sh"})
     run_shell(command, tmp_path, exit_code=7)
