@@ -5,6 +5,7 @@
     seen    request                              hits  number of the question, fault ids
     ask     number, fault ids, request, after work
     reached fault id, request
+    finding kind, client id, library, facts
     done    number of the call, result, error
 
 A broker asks when a request matches a fault, because only the server can count for the whole cluster. It says `reached`
@@ -29,7 +30,6 @@ ADVANCES_FILE: Final = ".time-advances"
 """The file beside the server's socket in which brokers record how far a test has moved time."""
 FINISH_CREATIONS: Final = "finish_creations"
 """Waits for the topics that are being created on first use."""
-CLIENT_FINDINGS: Final = "client_findings"
 CLOSED_CONNECTIONS: Final = "closed_connections"
 
 _REQUEST_FIELDS: Final = tuple(each.name for each in fields(SeenRequest))

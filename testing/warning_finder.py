@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ..deploy.local import LocalCluster
 from ..deploy.machine.polling import monotonic
-from ..faults.messages import CLIENT_FINDINGS, CLOSED_CONNECTIONS
+from ..faults.messages import CLOSED_CONNECTIONS
 from ..faults.seen_request import SeenRequest
 from ..proto.client_warnings.catalog import ClientWarning, WarningKind
 from .client_warnings.history import BrokerFinding, Circumstances
@@ -32,11 +32,7 @@ class WarningFinder:
     def find(self) -> list[ClientWarning]:
         control = self._cluster.control
         requests = control.requests()
-        findings = [
-            BrokerFinding(WarningKind(kind), client, library, facts)
-            for _, of_broker in sorted(control.call(CLIENT_FINDINGS, {"since": control.forgotten_at()}).items())
-            for kind, client, library, facts in of_broker
-        ]
+        findings = [BrokerFinding(WarningKind(kind), *rest) for kind, *rest in control.findings()]
         # Most tests would get no warning even if all connections had ended, so the brokers need not be asked about
         # them.
         everything = frozenset((each.broker, each.connection) for each in requests)

@@ -4,19 +4,16 @@ the findings of this broker's own rules, and which connections have ended.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any
 
 from ...faults.agent.agent import Agent
-from ...faults.messages import CLIENT_FINDINGS, CLOSED_CONNECTIONS
+from ...faults.messages import CLOSED_CONNECTIONS
 from ...faults.seen_request import SeenPartition, SeenRequest
 from ...transport.local_sockets import connected_tcp_ports
 from ..access.client_warnings import Finding
 from ..kafka.context import BrokerContext
-
-FINDINGS_MAX: Final = 1000
 
 
 class ClientEvidence:
@@ -27,10 +24,9 @@ class ClientEvidence:
         self._agent = agent
         self._broker = broker
         self._is_connected = is_connected
-        self._findings: dict[object, tuple[float, list[Any]]] = {}  # with the time of each, the oldest first
-        broker.client_warnings.on_finding = self._remember
+        broker.client_warnings.on_finding = self._report
         agent.annotate = self._annotate
-        agent.commands.update({CLIENT_FINDINGS: self._findings_since, CLOSED_CONNECTIONS: self._closed})
+        agent.commands[CLOSED_CONNECTIONS] = self._closed
 
     def _annotate(self, request: SeenRequest) -> SeenRequest:
         if request.api == "Produce":
@@ -47,15 +43,8 @@ class ClientEvidence:
         partition = self._broker.replica_manager.partitions.get(asked.topic, asked.partition or 0)
         return asked if partition is None else replace(asked, log_start_offset=partition.log.log_start_offset)
 
-    def _remember(self, finding: Finding) -> None:
-        key = finding.kind, finding.client_id, finding.facts.get("topic")
-        self._findings.pop(key, None)
-        self._findings[key] = time.monotonic(), [finding.kind, finding.client_id, finding.library, finding.facts]
-        if len(self._findings) > FINDINGS_MAX:
-            del self._findings[next(iter(self._findings))]
-
-    async def _findings_since(self, arguments: dict[str, Any]) -> list[list[Any]]:
-        return [finding for seen, finding in self._findings.values() if seen >= arguments["since"]]
+    def _report(self, finding: Finding) -> None:
+        self._agent.send("finding", finding.kind, finding.client_id, finding.library, finding.facts)
 
     async def _closed(self, arguments: dict[str, Any]) -> list[int]:
         """Returns those `connections` that this process has served and that have ended. Each is given as its number,

@@ -16,7 +16,6 @@ from ...faults.messages import FLUSH, RELEASE, SET_FAULTS, id_prefix, request_of
 from ...faults.registry_apis import REGISTRY_ID
 from ...faults.seen_request import SeenRequest
 from ..machine.errors import NodeStateError
-from ..machine.polling import monotonic
 from .broker_links import BrokerLink, BrokerLinks, Reply
 from .fault_table import CountedFault, FaultStatus, FaultTable
 from .request_log import RequestLog
@@ -25,6 +24,7 @@ from .rule_check import check_filters, check_rule, check_selector
 logger = logging.getLogger(__name__)
 
 CALL_SECONDS_MAX: Final = 30.0
+_FINDINGS_MAX: Final = 1000
 
 
 class ControlServer:
@@ -34,7 +34,7 @@ class ControlServer:
         self.path = path
         self._faults = FaultTable()
         self._log = RequestLog()
-        self._forgotten_at = 0.0
+        self._findings: dict[object, list[Any]] = {}
         self._subscribers: list[Callable[[SeenRequest], None]] = []
         self._links = BrokerLinks(path, self._receive, self._lose, self._is_urgent)
         self._lock = self._links.lock
@@ -140,11 +140,12 @@ class ControlServer:
         self.call(FLUSH)
         with self._lock:
             self._log.forget()
-            self._forgotten_at = monotonic()
+            self._findings.clear()
 
-    def forgotten_at(self) -> float:
-        """When `forget_requests` was last called, on the clock of the requests; 0 if never."""
-        return self._forgotten_at
+    def findings(self) -> list[list[Any]]:
+        """The mistakes of clients that brokers had found at the last call of `requests`, and that are not forgotten."""
+        with self._lock:
+            return list(self._findings.values())
 
     def ended_count(self) -> int:
         """How many requests have ever ended: the value of `after` that makes `follow` begin now."""
@@ -210,6 +211,8 @@ class ControlServer:
                 self._answer(link, number, self._faults.decide(fault_ids, request_of(request), after_work=after_work))
             case ["reached", fault_id, request]:
                 self._reach(fault_id, request_of(request))
+            case ["finding", kind, client, _, facts] if len(self._findings) < _FINDINGS_MAX:
+                self._findings[kind, client, facts.get("topic")] = message[1:]
             case ["done", number, result, error]:
                 link.take_reply(number, result, error)
             case ["hello", broker_id, pid]:

@@ -66,6 +66,13 @@ def test_a_mistake_gets_its_warning_and_no_other(klamm: Kit, kind: str) -> None:
     assert [(each.kind, each.client) for each in warnings] == [(kind, "shop")]
 
 
+def test_a_warning_outlives_the_broker_that_found_it(klamm: Kit) -> None:
+    mistaken_programs.single_replica(klamm)
+    [request] = klamm.requests("CreateTopics")
+    klamm.cluster.kill(request.broker)
+    assert [each.kind for each in klamm.warnings()] == ["single_replica"]
+
+
 def test_a_consumer_that_the_test_kills_gets_none(klamm: Kit) -> None:
     with mistaken_programs.start_consumer_that_never_closes(klamm) as process:
         process.kill()
