@@ -370,9 +370,10 @@ class Kit(Assertions):
 
         `command` is a list, or a text that is split as a shell would. "python" is the Python of the test.
 
-        With `restart`, it is started again when it crashes, and the explorer may kill it. Its group sessions and open
-        transactions end with each crash. Three crashes in a row with no fault between them end the test's waits with
-        its last output. Without `restart` the first does, unless the test takes the exit code with `wait`.
+        With `restart`, it is started again when it crashes, and the explorer may kill it. Its group sessions end with
+        each crash, and so do open transactions with a timeout of at most a minute. Three crashes in a row with no fault
+        between them end the test's waits with its last output. Without `restart` the first does, unless the test takes
+        the exit code with `wait`.
 
         :raises ProgramError: there is no such command or folder
         """

@@ -109,7 +109,7 @@ class Program:
                 self._spawn()
 
     def kill(self) -> None:
-        """Kills it with SIGKILL, and ends its sessions and transactions at once. It stays down until `start`."""
+        """Kills it with SIGKILL, and ends its sessions as after a crash. It stays down until `start`."""
         if not self._end(signal.SIGKILL, WAIT_SECONDS_MAX):
             raise ProgramError(f"`{self.name}` cannot be killed; does it run as another user?")
 

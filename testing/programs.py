@@ -6,12 +6,18 @@ import contextlib
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from typing import Final
 
 from ..deploy.machine.errors import DeployError
 from ..faults.seen_request import SeenRequest
+from ..proto.errors import KafkaError
 from .kit_client import KitClient
 from .moved_time import MovedTime
 from .program import Command, Program, ProgramError
+from .waiting import wait_for
+
+_USUAL_TIMEOUT_SECONDS: Final = 60
+"""The clients' default for `transaction.timeout.ms`."""
 
 
 class Programs:
@@ -101,7 +107,21 @@ class Programs:
             return 0
 
     def _end_sessions(self) -> None:
-        with contextlib.suppress(
-            DeployError
-        ):  # a test may have broken the cluster; the sessions then end by themselves
-            self._time.end_dead_sessions(timeout_s=5)
+        """Spares the test the wait for the timeouts of a process that has ended.
+
+        A transaction with a longer timeout than usual is meant to outlast a restart: Flink commits it from its
+        checkpoint, and would lose its records if it were aborted. So then only the usual timeout passes.
+        """
+        # A test may have broken the cluster. The sessions then end by themselves.
+        with contextlib.suppress(DeployError, KafkaError):
+            if wait_for(self._longest_transaction_timeout_s, "the open transactions", 5) > _USUAL_TIMEOUT_SECONDS:
+                self._time.advance(seconds=_USUAL_TIMEOUT_SECONDS, timeout_s=5)
+            else:
+                self._time.end_dead_sessions(timeout_s=5)
+
+    def _longest_transaction_timeout_s(self) -> float:
+        if not any(each.transactional_id for each in self._client.requests()):
+            return 0
+        admin = self._client.admin
+        found = admin.describe_transactions(each.transactional_id for each in admin.list_transactions(("Ongoing",)))
+        return max((each.transaction_timeout_ms / 1000 for each in found.values()), default=0)

@@ -4,7 +4,7 @@
 
 The services follow the table's advice, and otherwise only shorten timers. A fault that a row names as harmful is
 skipped. The frameworks are installed into a temporary folder; to keep them, name a folder in FRAMEWORKS_FOLDER.
-The three that run on a JVM need a JDK and Maven, and get few kinds of faults because each start takes many seconds.
+The three that run on a JVM need a JDK and Maven, and get only four faults because each start takes many seconds.
 """
 
 from __future__ import annotations
@@ -113,14 +113,14 @@ def runs_tasks(klamm: Kit, folder: Path, sender: Sequence[str], worker: Sequence
     assert set(billed.read_text().split()) == set(ORDERS)
 
 
-@explored(only=JVM_FAULTS)
+@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=len(JVM_FAULTS))
 def test_flink(klamm: Kit, tmp_path: Path, frameworks: Frameworks) -> None:
     class_path = compiled(SERVICES / "WithFlink.java", frameworks.class_path("flink"))
     copies(klamm, tmp_path, ["java", "-cp", class_path, "WithFlink"], within_s=120)
     klamm.assert_exactly_once("orders", "invoices", source=lambda each: each.value, result=lambda each: each.value)
 
 
-@explored(only=JVM_FAULTS)
+@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=len(JVM_FAULTS))
 def test_mirror_maker(klamm: Kit, tmp_path: Path, frameworks: Frameworks) -> None:
     servers = "".join(f"{name}.bootstrap.servers = {klamm.bootstrap_servers}\n" for name in ("shop", "copy"))
     (tmp_path / "mirror.properties").write_text((SERVICES / "mirror.properties").read_text() + servers)
@@ -128,7 +128,7 @@ def test_mirror_maker(klamm: Kit, tmp_path: Path, frameworks: Frameworks) -> Non
     copies(klamm, tmp_path, [*java, "mirror.properties", "--clusters", "copy"], within_s=120, to="shop.orders")
 
 
-@explored(only=JVM_FAULTS)
+@pytest.mark.klamm_explore(only=JVM_FAULTS, runs=len(JVM_FAULTS))
 def test_spark(klamm: Kit, tmp_path: Path, frameworks: Frameworks) -> None:
     python = frameworks.python("spark")
     command = ["env", f"PYSPARK_PYTHON={python}", python, f"{SERVICES}/with_spark.py", frameworks.class_path("spark")]
