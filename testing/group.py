@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Final
 
 from ..deploy.machine.errors import ClusterStateError
-from ..deploy.machine.polling import poll
+from ..deploy.machine.polling import pause, poll
 from ..proto.errors import GroupIdNotFoundError
 from ..proto.identifiers import TopicPartition
 from .kit_client import KitClient
@@ -21,6 +21,8 @@ _OFFSETS_TOPIC: Final = "__consumer_offsets"
 _PARTITIONS_SHOWN_MAX: Final = 8
 _READ_COMMITTED: Final = 1
 _POSITIONS_SECONDS_MAX: Final = 1.0
+_REST_SECONDS_MAX: Final = 0.5
+_COMMIT_GAP_SECONDS: Final = 0.025
 
 
 class Group:
@@ -59,7 +61,7 @@ class Group:
         __tracebackhide__ = True
         if not all(isinstance(topic, str) for topic in topics):
             raise TypeError(f'wait_caught_up takes names of topics, as in ("orders", timeout_s=5), not {topics!r}')
-        last_commit = _LastCommit()
+        last_commit, commits = _LastCommit(), _Commits(self._client)
 
         def look() -> NotYet | None:
             # The offsets are read before the logs: a program that writes to a topic it reads does so before it commits.
@@ -82,7 +84,7 @@ class Group:
                 behind[_PARTITIONS_SHOWN_MAX:] = [f"{len(behind) - _PARTITIONS_SHOWN_MAX} more partitions"]
             return NotYet("; ".join((*behind, self._state(group), last_commit.describe(committed))))
 
-        self._client.waits.wait_for(look, f"group {self.name!r} to catch up", timeout_s)
+        self._client.waits.wait_for(look, f"group {self.name!r} to catch up", timeout_s, commits.await_next)
 
     def wait_stable(
         self, members: int | None = None, *, timeout_s: float = WAIT_SECONDS_MAX
@@ -270,6 +272,25 @@ class AsyncGroup(Twin[Group]):
     move_coordinator = awaitable(Group.move_coordinator)
     rebalance = awaitable(Group.rebalance)
     evict = awaitable(Group.evict)
+
+
+class _Commits:
+    """Lets a wait rest until somebody commits. A look at a group takes a dozen calls, which slow the program down."""
+
+    def __init__(self, client: KitClient) -> None:
+        self._control = client.cluster.control if client.cluster.layout.is_testing else None
+        self._seen = 0 if self._control is None else self._control.ended_count()
+        self._is_recent = True
+
+    def await_next(self, pause_s: float) -> None:
+        """Returns when a series of commits has ended. One more look follows soon, since offsets may show late."""
+        latest = monotonic() + _REST_SECONDS_MAX
+        deadline, self._is_recent = monotonic() + pause_s if self._is_recent else latest, False
+        while self._control is not None and (left_s := min(deadline, latest) - monotonic()) > 0:
+            self._seen, ended = self._control.follow(self._seen, left_s)
+            if any(each.api in ("OffsetCommit", "EndTxn") for each in ended):
+                deadline, self._is_recent = monotonic() + _COMMIT_GAP_SECONDS, True
+        pause(pause_s if self._control is None else 0)
 
 
 class _LastCommit:

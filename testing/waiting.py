@@ -33,6 +33,8 @@ __all__ = ["WAIT_SECONDS_MAX", "NotYet", "Twin", "Waits", "awaitable", "in_threa
 T = TypeVar("T")
 Blocking = TypeVar("Blocking")
 Arguments = ParamSpec("Arguments")
+Rest = Callable[[float], None]
+"""Waits between two looks. It gets the usual seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +45,7 @@ class NotYet:
     """What the poll found instead, for the message of a timeout."""
 
 
-def wait_for(look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX) -> T:
+def wait_for(look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX, rest: Rest = pause) -> T:
     """Calls `look` until it returns something other than `NotYet`, and returns that.
 
     A retriable error counts as `NotYet`. `what` completes the phrase "waiting for: ".
@@ -65,16 +67,18 @@ def wait_for(look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_
         now = monotonic()
         if now >= deadline:
             raise timed_out(timeout_s, what, result.seen + blocked_loop_hint())
-        pause(pause_after(now - began))
+        rest(pause_after(now - began))
 
 
 class Waits(WaitLimits):
     """The waits of one kit for the program under test. Waits for the cluster itself use `wait_for` directly."""
 
-    def wait_for(self, look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX) -> T:
+    def wait_for(
+        self, look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX, rest: Rest = pause
+    ) -> T:
         """See the function `wait_for`."""
         __tracebackhide__ = True
-        return wait_for(self._checked(look), what, min(timeout_s, self.timeout_s_max))
+        return wait_for(self._checked(look), what, min(timeout_s, self.timeout_s_max), rest)
 
     def wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
         """See `Kit.wait_until`."""
