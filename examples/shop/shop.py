@@ -34,7 +34,9 @@ class Shop:
 
     def connect_producer(self, servers):
         producer = Producer({"bootstrap.servers": servers, "transactional.id": self.transactional_id})
-        producer.list_topics("invoices")  # connects now; otherwise the next call waits for a timer of the client
+        # Without a connection, init_transactions waits for a timer. The client drops its first one, so it asks twice.
+        for _ in range(2):
+            producer.list_topics("invoices")
         producer.init_transactions()  # aborts what an earlier process left unfinished
         return producer
 
