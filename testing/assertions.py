@@ -34,8 +34,8 @@ class Assertions:
     """The checks of `Kit`. They read each topic to its present end, and do not wait for the program."""
 
     _client: KitClient
-    _on_surplus: Callable[[DeliveryError], None] | None = None
-    """The explorer takes this error while it tries a bad record, so that the test's later checks still run."""
+    _excuses: Callable[[DeliveryError], bool] | None = None
+    """The explorer takes the errors that its fault may explain, so that the test's later checks still run."""
 
     def assert_exactly_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
         """Asserts that each source has one result, and each result a source. Each side is a topic or a list.
@@ -82,14 +82,13 @@ class Assertions:
         try:
             check_counts(sources, results, may_repeat=may_repeat)
         except DeliveryError as error:
-            if error.kinds != {"unexpected"} or self._on_surplus is None:
+            if self._excuses is None or not self._excuses(error):
                 raise
-            self._on_surplus(error)
 
     def _sides(self, sources: Items, results: Items, by: Reader | None, given: Identities) -> tuple[Side, Side]:
         __tracebackhide__ = True
         source_name, result_name = _names(given)
-        if self._on_surplus is not None and "result" in given:
+        if self._client.bad_records.await_results is not None and "result" in given:
             given = {**given, "result": partial(_identity_or_self, given["result"])}
         return (
             _side(self._client, sources, given.get("source"), source_name, "sources", is_complete=True),

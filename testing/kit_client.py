@@ -237,6 +237,7 @@ class BadRecords:
         """The topics that were seeded, in that order."""
         self.await_results: Callable[[], None] | None = None
         """Waits until the program is idle. The explorer sets it while it tries a bad record."""
+        self._values: list[tuple[str, bytes | None]] = []  # those that were written, each with its topic
 
     def ahead_of(self, topic: str, first: Seed) -> list[Seed]:
         """Returns the records to write in one batch with `first`, and ahead of it."""
@@ -245,23 +246,27 @@ class BadRecords:
         self.waiting = [record for record in self.waiting if record not in due]
         if any(record.kind == "aborted" for record in due):
             self._write(topic, [first], aborted=True)
-        return [
-            first if each.kind == "duplicate" else _bad_copy(first, each.kind) for each in due if each.kind != "aborted"
-        ]
+        kinds = (each.kind for each in due if each.kind != "aborted")
+        return [first if kind == "duplicate" else self._bad_copy(topic, first, kind) for kind in kinds]
 
     def write(self, topic: str, partition: int, kind: str | None) -> None:
         """Writes one of `VALUES` now."""
-        seed = _bad_copy(Seed(None, _KEY, [], partition, None), kind)
-        self._write(topic, [seed], aborted=False)
+        self._write(topic, [self._bad_copy(topic, Seed(None, _KEY, [], partition, None), kind)], aborted=False)
+
+    def hides(self, record: Record) -> bool:
+        """True for a bad record. For the explorer also for a copy of one, so that the test can check all others."""
+        is_copy = self.await_results is not None and any(
+            record.topic != topic and (record.key == _KEY or (record.key, record.value) == (None, value))
+            for topic, value in self._values
+        )
+        return is_copy or HEADER in record.headers
 
     def forget(self) -> None:
         """Clears the state for the next test."""
-        self.waiting, self.seeded = [], {}
+        self.waiting, self.seeded, self._values = [], {}, []
 
-
-def _bad_copy(good: Seed, kind: str | None) -> Seed:
-    """Makes a bad record from a good one. It gets another key, because a null with the same key would be a valid
-    tombstone.
-    """
-    key = None if good.key is None else _KEY
-    return good._replace(value=VALUES[kind or "malformed"], key=key, headers=[*good.headers, (HEADER, b"")])
+    def _bad_copy(self, topic: str, good: Seed, kind: str | None) -> Seed:
+        """It gets another key, because a null with the same key would be a valid tombstone."""
+        value, key = VALUES[kind or "malformed"], None if good.key is None else _KEY
+        self._values.append((topic, value))
+        return good._replace(value=value, key=key, headers=[*good.headers, (HEADER, b"")])

@@ -12,7 +12,6 @@ from ..deploy.machine.settings import as_texts
 from ..proto.errors import TopicAlreadyExistsError, UnknownTopicOrPartitionError
 from ..proto.identifiers import TopicPartition
 from ..schemas.wire_format import subject_of
-from .bad_record import HEADER as BAD_RECORD_HEADER
 from .kit_client import CHANGE_TIMEOUT_MS, KitClient
 from .leaders import move_leader
 from .record import Headers, Record, Timestamp, seeds
@@ -251,7 +250,7 @@ class TopicReader:
         records = self._records.setdefault(partition, [])
         while (position := max(self._positions.get(partition, 0), bounds.log_start_offset)) < end:
             found, self._positions[partition] = self._client.fetch(partition, position, committed=self._committed)
-            records += [record for record in found if BAD_RECORD_HEADER not in record.headers]
+            records += [record for record in found if not self._client.bad_records.hides(record)]
             if self._positions[partition] <= position:
                 return NotYet(f"{partition}: the leader returns nothing at offset {position} of {end}")
         return None

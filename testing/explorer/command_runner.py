@@ -62,6 +62,7 @@ class CommandRunner:
         finally:
             test.close()
             kit_run.finish()
+            kit_run.end_checks()
 
     def _failure_of(self, test: Program) -> Failure | None:
         began = monotonic()
@@ -77,7 +78,7 @@ class CommandRunner:
             return None
         # A failure that comes this late is the test's own timeout, which later runs need not wait for.
         is_slow = seconds > _SLOW_SECONDS + 2 * self._slowest_pass_s
-        return Failure("timeout" if is_slow else "unknown", f"`{test.name}` has failed with exit code {code}")
+        return Failure("timeout" if is_slow else "assertion", f"`{test.name}` has failed with exit code {code}")
 
     def _details(self, test: Program) -> list[tuple[str, str]]:
         warnings = "\n".join(map(str, self._kit.warnings()))

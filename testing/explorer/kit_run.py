@@ -11,7 +11,6 @@ from typing import Final, Literal
 from ...deploy.control.fault import Fault
 from ...deploy.machine.errors import DeployError
 from ...deploy.machine.polling import monotonic
-from ...faults.seen_request import SeenRequest
 from ..bad_record import BadRecord
 from ..delivery_checks import DeliveryError
 from ..interruption import Interruption, await_idle
@@ -37,7 +36,8 @@ class KitRun:
         self._thread_errors: list[tuple[float, str]] = []
         self._excepthook = threading.excepthook
         self._run = Run()
-        self._surplus: Failure | None = None
+        self._surplus: list[Failure] = []
+        self._undo = contextlib.ExitStack()
 
     def begin(self, kit: Kit) -> None:
         """Adds the faults."""
@@ -47,8 +47,11 @@ class KitRun:
         kit._client.waits.timeout_s_max = self._patience_s or math.inf
         kit._client.waits.checks.append(self._check_threads)
         kit._faults.are_all_optional = bool(self._trial)
+        kit._excuses = partial(self._excuses, kit)
+        self._undo.callback(setattr, kit, "_excuses", None)
         if self._has("bad_record"):
-            kit._on_surplus, kit._client.bad_records.await_results = self._note_surplus, partial(_await_results, kit)
+            kit._client.bad_records.await_results = partial(_await_results, kit)
+            self._undo.callback(setattr, kit._client.bad_records, "await_results", None)
         for cause in self._trial:
             if isinstance(cause, BadRecord):
                 kit.bad_record(cause.topic, cause.kind)
@@ -56,10 +59,7 @@ class KitRun:
                 self._faults[cause] = kit.add_fault(cause)
 
     def finish(self, *, has_failed: bool = False) -> Run:
-        """Removes the faults, and returns what was seen. Further calls return the same.
-
-        Its `failure` is only the surplus that a check has passed over.
-        """
+        """Removes the faults, and returns what was seen. Further calls return the same."""
         kit, self._kit = self._kit, None
         if kit is None:
             return self._run
@@ -67,7 +67,6 @@ class KitRun:
             threading.excepthook = self._excepthook
         kit._client.waits.timeout_s_max = math.inf
         kit._client.waits.checks.remove(self._check_threads)
-        kit._on_surplus = kit._client.bad_records.await_results = None
         for fault in self._faults.values():
             fault.remove()
         bad_records = kit._client.bad_records
@@ -76,14 +75,13 @@ class KitRun:
         # A fault that could not be carried out was not tried, but may still have caused a failure.
         undone = [cause for cause, fault in self._faults.items() if isinstance(fault, Interruption) and fault.problem]
         self._run = Run(
-            failure=self._surplus,
             fired=tuple(
                 cause
                 for cause in self._trial
                 if (cause not in bad_records.waiting if isinstance(cause, BadRecord) else self._faults[cause].hits)
                 if has_failed or cause not in undone
             ),
-            requests=self._requests(kit, has_failed),
+            requests=tuple(kit._client.requests()),
             brokers=len(kit.cluster.layout.brokers),
             seeded=tuple(bad_records.seeded),
             programs=_state_of_programs(kit),
@@ -93,16 +91,21 @@ class KitRun:
         )
         return self._run
 
+    def end_checks(self) -> list[Failure]:
+        """Returns the extra results that checks have passed over. Call it after the fixtures have ended."""
+        self._undo.close()
+        return self._surplus
+
     def _has(self, family: str) -> bool:
         return family in map(family_of, self._trial)
 
-    def _requests(self, kit: Kit, has_failed: bool) -> tuple[SeenRequest, ...]:
-        if has_failed and self._has("bad_record"):
-            _await_results(kit)
-        return tuple(kit._client.requests())
-
-    def _note_surplus(self, error: DeliveryError) -> None:
-        self._surplus = Failure("surplus", str(error))
+    def _excuses(self, kit: Kit, error: DeliveryError) -> bool:
+        """Passes over extra results that the fault may explain, so that a later check can still show a loss."""
+        has_restarted = any(each.crashes and each.restarts_after_crash for each in kit._programs.all)
+        is_kept = error.kinds == {"unexpected"} and self._has("bad_record")
+        if is_surplus := is_kept or (error.kinds == {"doubled"} and self._has("refusal") and has_restarted):
+            self._surplus = [Failure("surplus", str(error))]
+        return is_surplus
 
     def _note_thread_error(self, error: threading.ExceptHookArgs) -> None:
         self._thread_errors.append((monotonic(), f"{error.exc_type.__name__}: {error.exc_value}"))

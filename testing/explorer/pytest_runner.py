@@ -10,9 +10,8 @@ import hashlib
 import sysconfig
 import traceback
 from collections.abc import Generator
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from pathlib import Path
-from types import FrameType
 from typing import Any, Final, Self
 
 import pytest
@@ -28,21 +27,10 @@ from .progress import Progress
 from .report import findings_lines, headline, run_line, summary_lines
 from .search import Exploration, explore, help_explore
 from .trial import Failure, FailureKind, Run, Trial
-from .verdict import failed_comparison
 
 _KIT_FOLDER: Final = str(Path(__file__).parents[1])
 _LIBRARY_FOLDERS: Final = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 _READING_ERRORS: Final = (LookupError, ValueError, TypeError, AttributeError, ArithmeticError, StopIteration)
-
-
-@dataclass(frozen=True, slots=True)
-class _Comparison:
-    """An `==` that has failed in a plain assertion."""
-
-    left: object
-    right: object
-    stack: list[tuple[FrameType, int]]
-    """The frames and their lines. The test may catch this error, and then fail elsewhere."""
 
 
 def explore_item(
@@ -86,7 +74,6 @@ class _ItemRunner:
         self._item, self._timeout = item, timeout
         self._kit_run = KitRun((), None)
         self._failures: list[Failure] = []
-        self._comparison: _Comparison | None = None
 
     def __enter__(self) -> Self:
         self._item.config.pluginmanager.register(self)
@@ -97,7 +84,7 @@ class _ItemRunner:
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
         item: Any = self._item
-        self._kit_run, self._failures, self._comparison = KitRun(trial, patience_s), [], None
+        self._kit_run, self._failures = KitRun(trial, patience_s), []
         if is_timed := self._timeout is not None and not self._timeout.func_only:
             item.ihook.pytest_timeout_cancel_timer(item=item)
             item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
@@ -111,14 +98,9 @@ class _ItemRunner:
                 item.ihook.pytest_timeout_cancel_timer(item=item)
         if item.__dict__.pop("_instance", None) is not None:
             item._obj = None  # a test in a class gets a new instance, too
-        failures = [*self._failures, *([run.failure] if run.failure else [])]
-        failures.sort(key=lambda each: each.kind == "skip")  # a skip must not hide the failure of a fixture
+        failures = [*self._failures, *self._kit_run.end_checks()]
         run = replace(run, failure=next(iter(failures), None), later_failures=tuple(failures[1:]))
         return replace(run, seconds=monotonic() - began, details=reports)
-
-    def pytest_assertrepr_compare(self, op: str, left: object, right: object) -> None:
-        """Notes the two sides of a plain assertion that fails."""
-        self._comparison = _Comparison(left, right, list(traceback.walk_stack(None))) if op == "==" else None
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, None]:
@@ -134,39 +116,25 @@ class _ItemRunner:
         if call.excinfo is not None and call.excinfo.errisinstance(pytest.skip.Exception):
             self._failures.append(Failure("skip", f"skipped: {call.excinfo.value}"))
         elif call.excinfo is not None:
-            self._failures.append(
-                _failure_of(call.excinfo.value, getattr(self._item, "originalname", ""), self._comparison)
-            )
+            self._failures.append(_failure_of(call.excinfo.value, getattr(self._item, "originalname", "")))
         elif report.failed and not report.longreprtext.startswith("[XPASS(strict)]"):
-            self._failures.append(Failure("unknown", report.longreprtext))
-        self._comparison = None
+            self._failures.append(Failure("assertion", report.longreprtext))
         if call.when == "call" or call.excinfo is not None:
             self._kit_run.finish(has_failed=bool(self._failures))
 
 
-def _failure_of(error: BaseException, test_name: str, comparison: _Comparison | None = None) -> Failure:
-    """`comparison` is the last one that has failed."""
+def _failure_of(error: BaseException, test_name: str) -> Failure:
     if isinstance(error, TimeoutError) and isinstance(error.__cause__, AssertionError):
-        # The assertion that `eventually` waited for says more than the timeout.
-        failure = _failure_of(error.__cause__, test_name, comparison)
-        return failure if failure.kind == "surplus" else Failure("timeout", failure.message)
-    if comparison and isinstance(error, AssertionError):
-        *_, place = traceback.walk_tb(error.__traceback__)
-        if place in comparison.stack:
-            with contextlib.suppress(ValueError, TypeError):  # arrays, for example, refuse to be compared
-                return failed_comparison(comparison.left, comparison.right, str(error))
+        return Failure("timeout", str(error.__cause__) or str(error))  # what `eventually` waited for says more
     is_plain = isinstance(error, AssertionError | ProgramError | TimeoutError | pytest.fail.Exception) and str(error)
     return Failure(_kind_of(error, test_name), str(error) if is_plain else f"{type(error).__name__}: {error}")
 
 
 def _kind_of(error: BaseException, test_name: str) -> FailureKind:
-    if isinstance(error, DeliveryError):
-        if "lost" in error.kinds:
-            return "lost"
-        if error.kinds & {"doubled", "unordered"}:
-            return "doubled"
-        return "surplus" if error.kinds == {"unexpected"} else "assertion"
-    if isinstance(error, AssertionError | pytest.fail.Exception):
+    if isinstance(error, DeliveryError) and error.kinds & {"doubled", "unordered"}:
+        return "doubled"
+    # A result that is missing often shows as a KeyError or the like.
+    if isinstance(error, (AssertionError, pytest.fail.Exception, *_READING_ERRORS)):
         return "assertion"
     if isinstance(error, TimeoutError):
         return "timeout"
@@ -177,10 +145,8 @@ def _kind_of(error: BaseException, test_name: str) -> FailureKind:
     own = [code for code in frames if not code.co_filename.startswith(_LIBRARY_FOLDERS) and code.co_name[0] != "<"]
     in_test = frames[next((index for index, code in enumerate(frames) if code.co_name == test_name), 0) :]
     if any(code.co_filename.startswith(_KIT_FOLDER) for code in in_test):
-        return "test_error"
-    if own and own[-1].co_name == test_name:
-        return "test_error" if isinstance(error, _READING_ERRORS) else "client_error"
-    return "crash"
+        return "assertion"
+    return "client_error" if own and own[-1].co_name == test_name else "crash"
 
 
 def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_verbose: bool) -> list[str]:
@@ -201,7 +167,8 @@ def _add_findings(report: pytest.TestReport, exploration: Exploration) -> None:
     """Puts the cause below the traceback, and into the line of pytest's short summary."""
     text, finding = "\n".join(findings_lines(exploration)), exploration.findings[0]
     if not report.failed and not hasattr(report, "wasxfail"):  # only the requests, or another worker, have shown it
-        report.outcome, report.longrepr = "failed", headline(finding.run)
+        assert finding.run.failure is not None
+        report.outcome, report.longrepr = "failed", finding.run.failure.message
     longrepr: Any = report.longrepr
     if not hasattr(longrepr, "addsection"):
         report.sections.append(("Found by Klamm's explorer", text))

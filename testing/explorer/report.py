@@ -13,7 +13,10 @@ from .trial import Cause, Run, Trial, family_of, kind_of
 Spelling = Callable[[Cause], str]
 """Writes a fault for the user."""
 _HINTS: Final = {
-    "bad_record": "If your program can never get such a record, skip the kind bad_record.",
+    "bad_record": "If your program may keep such a record, check the results with klamm.assert_exactly_once, which can "
+    "tell an extra result from a loss. If it can never get one, skip the kind bad_record.",
+    "refusal": "If your program stops at a refusal and loses nothing, start it with klamm.run, which restarts it, and "
+    "check the results with klamm.assert_exactly_once or klamm.assert_at_least_once. Or skip the kind refusal.",
     "second_copy": "If two copies of your program can never run at once, skip the kind second_copy.",
 }
 
@@ -39,11 +42,6 @@ def finding_lines(finding: Finding, spell: Spelling = as_code) -> list[str]:
     timing = "" if finding.failures == finding.attempts else " Timing plays a part, too."
     families = set(map(family_of, finding.cause))
     lines.append(f"With it, {finding.failures} of {count_of(finding.attempts, 'run')} failed.{timing}")
-    if finding.run.failure.kind == "assertion" and families & {"bad_record", "refusal"}:
-        lines.append(
-            "If this assertion fails only because of an extra result, state what you expect with "
-            "klamm.assert_exactly_once or klamm.assert_at_least_once. They can tell that from a loss."
-        )
     return [*lines, *(hint for family, hint in _HINTS.items() if family in families)]
 
 

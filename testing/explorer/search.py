@@ -138,7 +138,7 @@ class _Search:
         plan = make_plan(baselines, options)
         result.plan, result.notes, result.earlier = plan.trials, plan.notes, progress.passed_of(plan.trials)
         first, rest = progress.order(plan.trials)
-        self._norm = Norm.of(baselines)
+        self._norm = Norm.of(result.baseline)
         with self._edit() as work:
             work.norm, work.waiting = self._norm, [*first, *rest][: int(min(options.runs, len(plan.trials)))]
         spent_s = result.seconds  # the time for shrinking and repeating is not part of the budget

@@ -17,13 +17,10 @@ REFUSAL: Final = "UNKNOWN_SERVER_ERROR"
 """An error that clients do not retry, and that does not blame the record."""
 MIXED: Final = "mixed"
 
-FailureKind = Literal[
-    "assertion", "lost", "doubled", "surplus", "timeout", "crash", "client_error", "test_error", "skip", "unknown"
-]
-"""`lost`: a check of the kit misses results. `doubled`: results are repeated or out of order. `surplus`: all results
-are there, and others too. `assertion`: any other failed check. `crash`: the program ended or raised an error.
-`client_error`: a client raised one in the test's own code. `test_error`: the test could not read a result.
-`unknown`: only an exit code or a text is known."""
+FailureKind = Literal["assertion", "doubled", "surplus", "timeout", "crash", "client_error", "skip"]
+"""`surplus`: a check of the kit has found extra results and nothing else, and has let the test continue. `doubled`: it
+has ended the test, because results are repeated or out of order. `crash`: the program ended or raised an error.
+`client_error`: a client raised one in the test's own code. `assertion`: any other failure."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,9 +29,6 @@ class Failure:
 
     kind: FailureKind
     message: str
-    sizes: tuple[int, int] | None = None
-    """The two sides of a failed `==`, if they are counts. For collections, their lengths, if the left one has all the
-    items of the right one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from harness.samples import run_shell, sample
-from klamm.client import Consumer, Producer
+from klamm.client import Admin, Consumer, Producer
 from klamm.proto.errors import CommitFailedError
 from klamm.testing import DeliveryError, Kit, ProgramError
 
@@ -61,7 +61,18 @@ def stored(klamm, keep):
 pytestmark = pytest.mark.klamm_explore(only="bad_record", runs=1)
 
 def test_keeps_the_bad_record(klamm):
-    assert stored(klamm, list) == [1, 2, 3]
+    klamm.assert_exactly_once("orders", stored(klamm, list))
+
+@pytest.fixture
+def checked(klamm):
+    yield (rows := [])
+    klamm.assert_exactly_once("orders", rows)
+
+def test_a_fixture_finds_the_bad_record(klamm, checked):
+    checked += stored(klamm, list)
+
+def test_loses_an_empty_item(klamm):
+    assert [None, 1, 2, 3] == stored(klamm, lambda rows: rows[1:] if None in rows else [None, *rows])
 
 def test_drops_the_batch(klamm):
     assert stored(klamm, lambda rows: [] if None in rows else rows) == [1, 2, 3]
@@ -79,15 +90,15 @@ def mails():
 def test_loses_what_a_fixture_checks(klamm, mails):
     rows = stored(klamm, list)
     mails += [] if None in rows else rows
-    assert rows == [1, 2, 3]
+    klamm.assert_exactly_once("orders", rows)
 
 def test_counts_on_the_right(klamm):
     wanted, rows = 3, stored(klamm, lambda rows: rows[2:] if None in rows else rows)
     assert wanted == len(rows)
 
-def test_passes_the_bad_record_on(klamm):
+def copied(klamm, change):
     klamm.topic("copies", partitions=1)
-    values = [b"%d" % each if each else b"" for each in stored(klamm, list)]
+    values = change([b"%d" % each if each else b"\\xff{malformed" for each in stored(klamm, list)])
     with Producer(bootstrap_servers=klamm.grpc_bootstrap_servers) as producer:
         for value in values[:3]:
             producer.send("copies", value).get()
@@ -95,7 +106,43 @@ def test_passes_the_bad_record_on(klamm):
         late.start()
         copies = klamm.topic("copies").wait_for(count=3)
         late.join()
-    assert [each.value for each in copies] == [b"1", b"2", b"3"]
+    return [each.json for each in copies]
+
+def test_passes_the_bad_record_on(klamm):
+    assert copied(klamm, list) == [1, 2, 3]
+
+def test_passes_it_on_and_spoils_another(klamm):
+    assert copied(klamm, lambda values: [*values[:3], b""] if values[3:] else values) == [1, 2, 3]
+
+WRITER = '''
+import os, sys
+from klamm.client import Producer
+is_again = os.path.exists("began")
+open("began", "w").close()
+with Producer() as producer:
+    for value in sys.argv[1 + is_again]:
+        producer.send("copies", value.encode()).get()
+'''
+
+@pytest.mark.klamm_explore(only="refusal", runs=1)
+@pytest.mark.parametrize("again", ["123", "113"], ids=["begins_again", "leaves_a_gap"])
+def test_a_writer(klamm, tmp_path, again):
+    klamm.topic("copies")
+    klamm.run(["python", "-c", WRITER, "123", again], cwd=tmp_path).wait()
+    klamm.assert_exactly_once([1, 2, 3], "copies")
+
+@pytest.mark.klamm_explore(only="refusal", runs=1)
+def test_a_filter_commits_and_stays_down(klamm):
+    klamm.topic("orders").seed([1, 2, 0, 0])
+    copies, servers = klamm.topic("copies"), {"bootstrap_servers": klamm.grpc_bootstrap_servers}
+    options = {"group_id": "g", "auto_offset_reset": "earliest", "enable_auto_commit": False}
+    with Consumer("orders", **servers, **options) as consumer, Producer(**servers) as producer:
+        for _ in range(4):
+            value = next(consumer).value
+            consumer.commit()
+            if value != b"0":
+                producer.send("copies", value).get()
+    klamm.assert_exactly_once([1, 2], copies)
 """
 SHARED = """
 import os, pathlib, pytest
@@ -108,6 +155,17 @@ def test_shared(klamm):
     klamm.topic("orders").seed([1])
     with Consumer("orders", bootstrap_servers=klamm.grpc_bootstrap_servers, auto_offset_reset="earliest") as consumer:
         next(consumer)
+"""
+OPEN_TRANSACTION = """
+import os, signal, sys, confluent_kafka as kafka
+settings = {"transactional.id": "sink", "transaction.timeout.ms": sys.argv[1]}
+producer = kafka.Producer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], **settings})
+producer.init_transactions()
+producer.begin_transaction()
+producer.produce("invoices", b"1")
+producer.flush()
+print("open")
+signal.pause()
 """
 PRODUCER = """
 import os, sys, confluent_kafka as kafka
@@ -177,12 +235,16 @@ def test_each_run_has_new_fixtures_and_a_failure_without_faults_is_named(tmp_pat
 
 
 @pytest.mark.full
-def test_a_bad_record_excuses_a_surplus_but_no_loss(tmp_path: Path) -> None:
+def test_a_surplus_is_excused_but_no_loss(tmp_path: Path) -> None:
     (tmp_path / "test_losses.py").write_text(LOSSES)
     output = run_pytest("-rN", cwd=tmp_path)
-    assert re.search(r"keeps_the_bad_record: nothing found .* 1 excused", output), output
-    assert re.search(r"passes_the_bad_record_on: nothing found .* 1 excused", output), output
-    assert output.count(": found a failure") == 4 and "order 3 has no mail" in output, output
+    assert dict(re.findall(r"::test_(\S+): nothing found .* (\d) excused", output)) == {
+        "keeps_the_bad_record": "1",
+        "a_fixture_finds_the_bad_record": "1",
+        "passes_the_bad_record_on": "0",
+        "a_writer[begins_again]": "1",
+    }, output
+    assert output.count("Smallest cause:\n      ") == 8 and "order 3 has no mail" in output, output
 
 
 @pytest.mark.full
@@ -204,6 +266,17 @@ def test_a_crash_loop_ends_a_wait(klamm: Kit) -> None:
     with pytest.raises(ProgramError, match=f"(?s)crash loop.*no luck at {klamm.bootstrap_servers}"):
         klamm.group("billing").wait_caught_up()
     program.stop()
+
+
+@pytest.mark.parametrize(("timeout_ms", "state"), [(60_000, "CompleteAbort"), (900_000, "Ongoing")])
+def test_a_transaction_with_a_long_timeout_outlasts_a_crash(klamm: Kit, timeout_ms: int, state: str) -> None:
+    """Flink commits it from its checkpoint after the restart."""
+    klamm.topic("invoices")
+    program = klamm.run(["python", "-c", OPEN_TRANSACTION, str(timeout_ms)])
+    program.wait_for_output("open")
+    program.kill()
+    with Admin() as admin:
+        assert admin.describe_transactions(["sink"])["sink"].state == state
 
 
 def test_a_bad_record_reaches_consumers_but_not_the_checks(klamm: Kit) -> None:

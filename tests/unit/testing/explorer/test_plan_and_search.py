@@ -186,9 +186,8 @@ def test_a_failure_whose_fault_hit_nothing_is_not_blamed_on_it() -> None:
         ("bad_record", "surplus", False),
         ("bad_record", "assertion", True),
         ("bad_record", "crash", True),
-        ("bad_record", "lost", True),
         ("refusal", "crash", False),
-        ("refusal", "lost", True),
+        ("refusal", "assertion", True),
     ],
 )
 def test_failures_that_a_correct_program_may_cause_do_not_count(family: str, kind: FailureKind, counts: bool) -> None:
