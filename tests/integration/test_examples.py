@@ -89,6 +89,11 @@ def test_a_task_is_tried_again_and_a_hopeless_one_becomes_a_dead_letter(klamm: K
     ]
 
 
+def test_dramatiq_runs_a_message_now_one_later_and_one_again(klamm: Kit) -> None:
+    lines = run(example("dramatiq_actors.py"))
+    assert sorted(lines) == [f"sent to {name}@example.org" for name in ("ada", "busy", "later")]
+
+
 @contextmanager
 def web_service(klamm: Kit) -> Iterator[Any]:
     httpx = pytest.importorskip("httpx")

@@ -1,0 +1,174 @@
+"""A broker for Dramatiq (docs/use/dramatiq.md)."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any, NoReturn
+
+import dramatiq
+
+from ..client import Admin, Job, KafkaError, ShareConsumer
+from ..client.consume.positions import EARLIEST, LATEST
+from ..proto.delays import SUFFIXES
+from .connection import Connection
+
+
+class KlammBroker(dramatiq.Broker):
+    """Keeps each queue of Dramatiq in a queue of Klamm. It connects on first use.
+
+    :param middleware: all middleware. Default: Dramatiq's
+    :param queue_options: keywords for `Admin.ensure_queue`. Its attempts count only crashes of workers
+    :param arguments: `CommonArguments`, and a `prefix` for the names of topics and groups
+    """
+
+    def __init__(
+        self, *, middleware: list[Any] | None = None, queue_options: Mapping[str, Any] | None = None, **arguments: Any
+    ) -> None:
+        super().__init__(middleware)
+        # The jobs of a crashed worker have not failed, so their first pause is short.
+        self._connection = Connection(queue_options={"backoff_ms": 500, **(queue_options or {})}, **arguments)
+        self._thread = threading.local()
+
+    def declare_queue(self, queue_name: str) -> None:
+        """Checks the name. Actors call this at import, perhaps before a fork, so it must not connect."""
+        if queue_name not in self.queues:
+            topic = self._connection.topic(queue_name)
+            self.emit_before("declare_queue", queue_name)
+            self.queues[queue_name] = topic
+            self.emit_after("declare_queue", queue_name)
+
+    def enqueue(self, message: dramatiq.Message[Any], *, delay: int | None = None) -> dramatiq.Message[Any]:
+        """Returns when the message is stored. `delay` is in ms. :raises ConnectionFailed: it may not be stored"""
+        self.emit_before("enqueue", message, delay)
+        try:
+            self._connection.send(message.queue_name, message.encode(), delay=max(delay or 0, 0) / 1000 or None)
+        except KafkaError as error:
+            self._thread.unsent = f"a retry or a further message could not be sent: {error}"
+            _raise(error)
+        self.emit_after("enqueue", message, delay)
+        return message
+
+    def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
+        """If middleware cannot send a retry or a pipeline's next step, Dramatiq would log that and drop the message."""
+        if is_processed := signal == "process_message":
+            self._thread.unsent = ""
+        super().emit_after(signal, *args, **kwargs)
+        if is_processed:
+            args[0].unsent = self._thread.unsent
+
+    def consume(self, queue_name: str, prefetch: int = 1, timeout: int = 30000) -> dramatiq.Consumer:
+        """Joins the queue's group. At most `prefetch` messages are without an outcome at a time."""
+        try:
+            return _Consumer(self._connection.consumer(queue_name, concurrency=prefetch), queue_name, timeout)
+        except KafkaError as error:
+            _raise(error)
+
+    def join(self, queue_name: str, *, timeout: int | None = None) -> None:
+        """Waits until all messages are done, also delayed ones. :raises QueueJoinTimeout: after `timeout` ms"""
+        topic, began = self._connection.ensure(queue_name), time.monotonic()
+        with self._connection.admin() as admin:
+            waiting = _partitions(admin, [topic + suffix for suffix in SUFFIXES])
+            while True:
+                # A job is written to its next place before it leaves the last one. So if no partition has grown, none
+                # has slipped past these looks.
+                ends = _offsets(admin, waiting + _partitions(admin, [topic]), LATEST)
+                if (
+                    _offsets(admin, waiting, EARLIEST).items() <= ends.items()
+                    and all(each.lag == 0 for each in admin.list_share_group_offsets(topic).values())
+                    and _offsets(admin, ends, LATEST) == ends
+                ):
+                    return
+                if timeout is not None and time.monotonic() - began > timeout / 1000:
+                    raise dramatiq.QueueJoinTimeout(queue_name)  # type: ignore[no-untyped-call]
+                time.sleep(0.05)
+
+    def flush(self, queue_name: str) -> None:
+        """Deletes all messages of a queue, also delayed ones and those in its default topic for dead letters."""
+        topic = self._connection.ensure(queue_name)
+        with self._connection.admin() as admin:
+            for name in (*(topic + suffix for suffix in SUFFIXES), topic, f"dlq.{topic}"):
+                admin.delete_records(dict.fromkeys(_partitions(admin, [name]), LATEST))
+
+    def flush_all(self) -> None:
+        """Flushes all declared queues."""
+        for queue_name in self.queues:
+            self.flush(queue_name)
+
+    def close(self) -> None:
+        """Closes the producer. The broker can still be used, and then connects again."""
+        self._connection.close()
+
+
+class _Message(dramatiq.MessageProxy):
+    """It knows the jobs that its consumer holds, because Dramatiq may acknowledge it through a newer consumer."""
+
+    def __init__(self, message: dramatiq.Message[Any], job: Job, held: set[Job]) -> None:
+        super().__init__(message)
+        self._job, self._held, self.unsent = job, held, ""
+        held.add(job)
+
+    def let_go(self) -> Job:
+        self._held.discard(self._job)
+        return self._job
+
+
+class _Consumer(dramatiq.Consumer):
+    def __init__(self, jobs: ShareConsumer, queue_name: str, timeout_ms: int) -> None:
+        self._jobs: ShareConsumer | None = jobs
+        self._queue_name, self._timeout_ms = queue_name, timeout_ms
+        self._held: set[Job] = set()
+
+    def __next__(self) -> _Message | None:
+        if self._jobs is None or (job := self._jobs.poll(self._timeout_ms)) is None:
+            return None
+        try:
+            message = dramatiq.Message.decode(job.value)
+        except dramatiq.DecodeError as error:
+            job.reject(f"not a message of Dramatiq: {error.error!r}")
+            return None
+        if message.queue_name != self._queue_name:  # Dramatiq finds the consumer by this name
+            message = message.copy(queue_name=self._queue_name)
+        return _Message(message, job, self._held)
+
+    def ack(self, message: Any) -> None:
+        if message.unsent:
+            message.let_go().release(message.unsent)
+        else:
+            message.let_go().accept()
+
+    def nack(self, message: Any) -> None:
+        error = message._exception
+        message.let_go().reject("failed by a middleware" if error is None else f"{type(error).__name__}: {error}")
+
+    def requeue(self, messages: Iterable[Any]) -> None:
+        for message in messages:
+            message.let_go().give_back()
+
+    def close(self) -> None:
+        jobs, self._jobs = self._jobs, None
+        if jobs is not None and not self._held:
+            jobs.close()
+        elif jobs is not None:
+            # After a pause or an error, Dramatiq still runs these jobs. Closing would hand them to a second worker, so
+            # that is left to the garbage collector, which finds the consumer after its last job.
+            jobs.stop_taking()
+            with suppress(KafkaError):  # each job that is lost has been logged
+                jobs.flush()
+
+
+def _raise(error: KafkaError) -> NoReturn:
+    if error.retriable:
+        raise dramatiq.ConnectionFailed(error) from error  # type: ignore[no-untyped-call]
+    raise error
+
+
+def _partitions(admin: Admin, names: list[str]) -> list[tuple[str, int]]:
+    topics = [each for name in set(names) & set(admin.list_topics()) for each in admin.describe_topics([name])]
+    return [(topic.name, each.partition) for topic in topics for each in topic.partitions]
+
+
+def _offsets(admin: Admin, partitions: Iterable[tuple[str, int]], which: int) -> dict[tuple[str, int], int | None]:
+    return {name: each and each.offset for name, each in admin.list_offsets(dict.fromkeys(partitions, which)).items()}

@@ -1,0 +1,230 @@
+"""The broker for Dramatiq, with Dramatiq's own workers and with gunicorn."""
+
+from __future__ import annotations
+
+import os
+import re
+import runpy
+import signal
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import dramatiq
+import httpx
+import pytest
+from dramatiq.results import Results
+from dramatiq.results.backends import StubBackend
+from harness.free_ports import free_range
+from harness.sample_project import write_files
+from harness.samples import run_python, sample
+from klamm.client import KafkaConfigurationError, MessageSizeTooLargeError
+from klamm.tasks.dramatiq import KlammBroker
+from klamm.testing import Kit
+
+pytestmark = pytest.mark.integration
+
+APP = """# app.py
+import os, pathlib, time, dramatiq
+from klamm.tasks.dramatiq import KlammBroker
+
+dramatiq.set_broker(KlammBroker())
+
+@dramatiq.actor
+def work(name):
+    os.write(1, f"began {name} in {os.getpid()}\\n".encode())
+    while not pathlib.Path("go").exists():
+        time.sleep(0.01)
+    os.write(1, f"did {name}\\n".encode())
+
+def site(environ, respond):
+    work.send(environ["PATH_INFO"][1:])
+    respond("200 OK", [])
+    return [str(os.getpid()).encode()]
+"""
+
+
+@pytest.fixture
+def broker(klamm: Kit) -> Iterator[KlammBroker]:
+    broker = KlammBroker()
+    dramatiq.set_broker(broker)
+    yield broker
+    dramatiq.broker.global_broker = None
+
+
+@pytest.fixture
+def worker(broker: KlammBroker) -> Iterator[dramatiq.Worker]:
+    worker = dramatiq.Worker(broker, worker_threads=2, worker_timeout=50)
+    worker.start()
+    yield worker
+    worker.stop()
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    write_files(tmp_path, APP, sample("dramatiq-actors"))
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+def send_work(broker: KlammBroker, count: int) -> list[str]:
+    names = [str(number) for number in range(count)]
+    for name in names:
+        broker.enqueue(dramatiq.Message("default", "work", (name,), {}, {}))
+    return names
+
+
+def test_delays_retries_and_dead_letters(klamm: Kit, broker: KlammBroker, worker: dramatiq.Worker) -> None:
+    queue, seen = klamm.queue("default", attempts=1), []
+
+    @dramatiq.actor(max_retries=1, min_backoff=3_600_000)
+    def note(text: str) -> None:
+        seen.append(text)
+        if text == "bad":
+            raise ValueError("no good")
+
+    note.send_with_options(args=("later",), delay=86_400_000)
+    note.send("bad")
+    elsewhere = note.message("copied").copy(queue_name="other").encode()
+    klamm.topic("default").seed([b"junk", note.message().copy(actor_name="gone").encode(), elsewhere])
+    queue.wait_drained()
+    assert sorted(seen) == ["bad", "copied"] and not broker.get_declared_delay_queues()
+    with pytest.raises(dramatiq.QueueJoinTimeout):
+        broker.join("default", timeout=0)
+
+    klamm.time.advance(days=1)
+    broker.join("default", timeout=60_000)
+    assert sorted(seen) == ["bad", "bad", "copied", "later"]
+    reasons = sorted(letter.reason.partition(":")[0] for letter in queue.dead_letters())
+    assert reasons == ["ActorNotFound", "ValueError", "not a message of Dramatiq"]
+
+
+def test_a_message_whose_retry_cannot_be_sent_is_not_dropped(klamm: Kit, worker: dramatiq.Worker) -> None:
+    queue = klamm.queue("default", attempts=2)
+
+    @dramatiq.actor
+    def fail() -> None:
+        raise ValueError("x" * 2_000_000)  # the retry carries the traceback
+
+    fail.send()
+    queue.wait_drained()
+    [letter] = queue.dead_letters()
+    assert letter.delivery_count == 2 and "could not be sent" in letter.reason
+
+
+def test_flush_deletes_due_and_delayed_messages(klamm: Kit, broker: KlammBroker) -> None:
+    actor = dramatiq.actor(print, actor_name="show")
+    actor.send()
+    actor.send_with_options(delay=86_400_000)
+    broker.flush_all()
+    broker.join("default", timeout=60_000)
+
+
+def test_errors_are_those_that_dramatiq_expects(broker: KlammBroker) -> None:
+    with pytest.raises(KafkaConfigurationError, match="rename the queue"):
+        dramatiq.actor(print, queue_name="mails.delayed")
+    with pytest.raises(MessageSizeTooLargeError):  # not a connection error, because trying again cannot help
+        dramatiq.actor(print).send("x" * 2_000_000)
+    nowhere = KlammBroker(bootstrap_servers=f"127.0.0.1:{free_range(1)}", request_timeout_ms=100)
+    for call in (lambda: send_work(nowhere, 1), lambda: nowhere.consume("default")):
+        with pytest.raises(dramatiq.BrokerConnectionError):
+            call()
+
+
+@pytest.mark.full
+def test_pipelines_groups_results_and_time_limits(klamm: Kit, broker: KlammBroker, worker: dramatiq.Worker) -> None:
+    broker.add_middleware(Results(backend=StubBackend()))
+    broker.emit_after("process_boot")  # starts the thread for time limits
+
+    @dramatiq.actor(store_results=True)
+    def add(one: int, other: int) -> int:
+        return one + other
+
+    @dramatiq.actor(time_limit=10, max_retries=0)
+    def spin() -> None:
+        while not threading.Event().wait(0.01):
+            pass
+
+    spin.send()
+    assert (add.message(1, 2) | add.message(4)).run().get_result(block=True, timeout=60_000) == 7
+    group = dramatiq.group([add.message(number, 1) for number in range(3)]).run()
+    assert list(group.get_results(block=True, timeout=60_000)) == [1, 2, 3]
+    broker.join("default", timeout=60_000)
+    [letter] = klamm.queue("default").dead_letters()
+    assert letter.reason.startswith("TimeLimitExceeded")
+
+
+def test_prefetch_limits_a_consumer_and_its_jobs_outlive_it(klamm: Kit, broker: KlammBroker) -> None:
+    queue = klamm.queue("default", attempts=1)
+    send_work(broker, 3)
+    old = broker.consume("default", prefetch=2, timeout=50)
+    held: list[Any] = [klamm.wait_until(lambda: next(old)) for _ in range(2)]
+    assert next(old) is None
+    old.close()  # as after Worker.pause()
+    new = broker.consume("default", timeout=50)
+    for message in (*held, klamm.wait_until(lambda: next(new))):
+        new.ack(message)
+    new.close()
+    queue.wait_drained()
+    assert not queue.dead_letters()
+    held.clear()
+    queue.wait_members(0)
+
+
+def test_sigterm_finishes_what_has_begun_and_costs_no_attempt(klamm: Kit, broker: KlammBroker, folder: Path) -> None:
+    queue = klamm.queue("default")
+    send_work(broker, 6)
+    workers = klamm.run("python -m dramatiq app --processes 2 --threads 1 --verbose", restart=False)
+    klamm.wait_until(lambda: workers.output.count("began") == 2 and queue.progress()["default", 0].in_work == 4)
+    assert workers.pid is not None
+    os.kill(workers.pid, signal.SIGTERM)
+    klamm.wait_until(lambda: workers.output.count("Stopping worker thread") == 2)
+    (folder / "go").touch()
+    assert workers.wait() == 0 and workers.output.count("did ") == 2
+    left = queue.progress()["default", 0]
+    assert (left.lag, left.waiting, sum(left.attempts)) == (4, 4, 0) and not queue.members()
+
+
+@pytest.mark.full
+def test_the_jobs_of_a_killed_worker_do_not_wait_for_their_locks(klamm: Kit, broker: KlammBroker, folder: Path) -> None:
+    queue = klamm.queue("default", lock_s=3600)
+    names = send_work(broker, 4)
+    first = klamm.run("python -m dramatiq app --processes 1", restart=False)
+    klamm.wait_until(lambda: first.output.count("began") == 4)
+    os.kill(int(re.findall(r"began \d in (\d+)", first.output)[0]), signal.SIGKILL)  # the kit would end its session
+    first.wait()
+    (folder / "go").touch()
+    second = klamm.run("python -m dramatiq app --processes 2")
+    queue.wait_drained()
+    klamm.wait_until(lambda: sorted(re.findall(r"did (\d)", second.output)) == names)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("option", ["", "--preload"])
+def test_each_process_of_gunicorn_can_send(klamm: Kit, folder: Path, option: str) -> None:
+    port = free_range(1)
+    site = klamm.run(f"python -m gunicorn app:site --workers 2 --max-requests 2 --bind 127.0.0.1:{port} {option}")
+    site.wait_for_output("Listening at")
+    with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=60) as client:
+        pids = {client.get(f"/{number}").raise_for_status().text for number in range(5)}
+    assert len(pids) >= 3  # so one was forked after others had sent
+    assert sorted(record.json["args"] for record in klamm.topic("default").records()) == [[f"{n}"] for n in range(5)]
+
+
+@pytest.mark.full
+def test_the_samples_of_the_page(klamm: Kit, folder: Path) -> None:
+    run_python(sample("dramatiq-send"), folder)
+    settings = sample("dramatiq-django") + 'INSTALLED_APPS = ["django_dramatiq"]'
+    (folder / "settings.py").write_text(settings, encoding="utf-8")
+    program = "import django, dramatiq; django.setup(); dramatiq.actor(print).send()"
+    run_python(program, folder, {"DJANGO_SETTINGS_MODULE": "settings"})
+    assert [len(klamm.topic(name).records()) for name in ("mails", "shop.default")] == [1, 1]
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("broker")  # which resets Dramatiq's global broker afterwards
+def test_the_test_of_the_page_passes(klamm: Kit, folder: Path) -> None:
+    names = runpy.run_path(str(folder / "mails.py"))
+    exec(sample("dramatiq-test", {"from mails import send_mail": ""}), names)
+    names["test_a_reminder_and_a_bad_address"](klamm)
