@@ -61,6 +61,7 @@ CONFIRMATION_TIMEOUT_MS: Final = 5_000
 """How long `still_leads` waits. A follower that hangs is removed from the ISR, or fenced, in about that time."""
 UNDER_MIN_ISR_TIMEOUT_MS: Final = 500
 
+_JOIN_WAIT_MS: Final = 2_000
 _UNUSUAL: Final = CONTROL_FLAG | TRANSACTIONAL_FLAG
 _UNCOMMITTED_MAX: Final = 1_000
 """How many batch sizes are kept separately. While the ISR is too small, no batch is committed, and any number waits."""
@@ -142,6 +143,8 @@ class LeaderReplica:
             self._uncommitted.append((state.log_end_offset, SURELY_ENOUGH_BYTES))
         self.low_watermark_listeners: Final[dict[Callable[[], None], None]] = {}
         self.follower_log_starts: Final[dict[BrokerId, Offset]] = {}
+        self._joining: Final[dict[BrokerId, int]] = {}  # followers that lack only the log start, and until when
+        state.has_log_start = self._has_log_start
         self._confirmations: Final = Confirmations()
         self._note_unflushed()
         if state.under_min_isr:
@@ -396,13 +399,25 @@ class LeaderReplica:
         """
         active: Container[BrokerId] = self._host.active_brokers
         if self._log.config.writes_log_start and not self.state.under_min_isr:
-            active = self.state.isr.maximal
+            now_ms = self._host.clock.monotonic_ms()
+            active = self.state.isr.maximal | {each for each, until_ms in self._joining.items() if now_ms < until_ms}
         starts = (
             self.follower_log_starts.get(broker_id, UNKNOWN_OFFSET)
             for broker_id in self.state.followers
             if broker_id in active
         )
         return min((self._log.log_start_offset, *starts))
+
+    def _has_log_start(self, broker_id: BrokerId, now_ms: int) -> bool:
+        """A replica of an inbox or a ladder needs it to join the ISR, or as leader it would move records again.
+
+        Deletions wait a moment for one that lacks it, which might otherwise never catch up.
+        """
+        log = self._log
+        if not log.config.writes_log_start or self.follower_log_starts.get(broker_id, 0) >= log.log_start_offset:
+            return True
+        self._joining.setdefault(broker_id, now_ms + int(_JOIN_WAIT_MS * self._host.timeout_factor))
+        return False
 
     def advance_log_start_to(self, offset: Offset) -> None:
         """Deletes the records below `offset`. :raises KafkaStorageError: the disk failed."""
@@ -420,6 +435,7 @@ class LeaderReplica:
         """Records the log start offset that a follower has reported."""
         if self.follower_log_starts.get(broker_id) != log_start_offset:
             self.follower_log_starts[broker_id] = log_start_offset
+            self._joining.pop(broker_id, None)
             for listener in tuple(self.low_watermark_listeners):
                 listener()
 

@@ -17,7 +17,7 @@ Pure.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -130,6 +130,7 @@ class LeaderState:
         self._workers = workers
         self._active_brokers = active_brokers
         self._lag_time_max_ms = lag_time_max_ms
+        self.has_log_start: Callable[[BrokerId, int], bool] | None = None  # if set, it is needed to join the ISR
         self.followers: dict[BrokerId, FollowerProgress] = {
             replica: FollowerProgress(replica, now_ms if replica in self.isr.committed else None)
             for replica in replicas
@@ -342,6 +343,8 @@ class LeaderState:
     def _maybe_expand(self, follower: FollowerProgress, now_ms: int) -> tuple[SendAlterPartition, ...]:
         """For a follower that fetched just now."""
         if self.isr.pending is not None or not self._may_join(follower, now_ms):
+            return ()
+        if self.has_log_start is not None and not self.has_log_start(follower.broker_id, now_ms):
             return ()
         return self._propose(self.isr.committed | {follower.broker_id})
 

@@ -8,6 +8,7 @@ from klamm.broker.delays.ladder import Step
 from klamm.broker.delays.mover import Mover
 from klamm.broker.delays.movers import Movers
 from klamm.broker.log.recovery.loader import LogLoader
+from klamm.broker.replication.leader_replica import LeaderReplica
 from simulator.mutants.mutant import Change, Mutant, rewrite
 from simulator.oracles.breach import Rule
 
@@ -62,6 +63,13 @@ MUTANTS: Final = (
         "The next leader repeats steps that have ended.",
         "D3",
         rewrite(Movers, "_delete_moved", ("[deletion], _WAIT_MS", "[deletion], 0"), ("if outcome.error:", "if False:")),
+    ),
+    _mutant(
+        "replica_joins_without_the_log_start",
+        "A follower of a ladder joins the ISR as soon as it has all records.",
+        "If it is elected at once, it repeats the steps that it has missed.",
+        "D3",
+        rewrite(LeaderReplica, "_has_log_start", ("not log.config.writes_log_start or", "True or")),
     ),
     _mutant(
         "new_leader_moves_at_once",
