@@ -61,7 +61,8 @@ public final class QueueWorker {
   }
 
   private static void note(String what, ConsumerRecord<String, String> record) {
-    System.out.print(System.nanoTime() + " " + what + " " + record.value() + " " + record.deliveryCount().get() + "\n");
+    String job = record.value() + "@" + record.partition() + "-" + record.offset();
+    System.out.print(System.nanoTime() + " " + what + " " + job + " " + record.deliveryCount().get() + "\n");
     System.out.flush();
   }
 

@@ -14,7 +14,7 @@ from campaigns.faults.injector import Injection
 from campaigns.faults.nodes import a_leader, disconnected, hit, killed, paused, stopped, the_active_controller
 from campaigns.faults.plan import FaultKind
 from campaigns.faults.schedules import OneAtATime
-from campaigns.queues.journal import events_of, violations
+from campaigns.queues.journal import LATER, events_of, violations
 from campaigns.queues.worker import LOCK_MS
 from campaigns.queues.workload import DEAD_LETTERS, GROUP, QueueWorkload
 from campaigns.runner import Campaign
@@ -24,7 +24,7 @@ _SECONDS: Final = (0.5, 2.5 * LOCK_MS / 1000)  # some faults last longer than a 
 
 
 class QueueChecker(Checker[QueueWorkload]):
-    """Every job must be done or be a dead letter, and none may be delivered again after an acknowledged accept."""
+    """Every job must be done in time or be a dead letter, and no record may return after an acknowledged accept."""
 
     def before_stop(self) -> None:
         workload, letters = self.workload, set[str]()
@@ -36,6 +36,9 @@ class QueueChecker(Checker[QueueWorkload]):
         counts = self.report.counts
         counts.update({"jobs": len(workload.jobs), "dead letters": len(letters)})
         counts.update(f"{each.what} {each.worker.partition('-')[0]}" for each in events if each.what != "done")
+        counts["delayed jobs"] = sum(job.startswith(LATER) for job in workload.jobs)
+        accepted = {(each.job, each.place) for each in events if each.what == "accepted"}
+        counts["jobs doubled in the ladder"] = len(accepted) - len({job for job, _ in accepted})
         self.report.problems += violations(workload.jobs, letters, events)
 
 

@@ -1,4 +1,4 @@
-"""The queues campaign notices jobs that are lost or delivered again."""
+"""The queues campaign notices jobs that are lost, delivered again, early or stalled."""
 
 from __future__ import annotations
 
@@ -6,19 +6,28 @@ import pytest
 
 from campaigns.queues.journal import events_of, violations
 
-ACCEPTED = "1 delivered a 2\n2 done a 2\n3 accepted a 2\n"
+ACCEPTED = "1 delivered a@0-0 2\n2 done a@0-0 2\n3 accepted a@0-0 2\n"
+POSTPONED = "1 delivered a@0-0 1\n2 postponing a@0-0 1\n"
 
 
 @pytest.mark.parametrize(
     ("journal", "dead_letters", "violation"),
     [
         (ACCEPTED, "", None),
-        ("1 delivered a 1\n", "a", None),
-        ("1 delivered a 1\n2 done a", "", "neither done nor"),
-        (ACCEPTED + "4 delivered a 3\n", "", "after an acknowledged accept"),
-        (ACCEPTED + "4 delivered a 2\n5 accepted a 2\n", "", "after an acknowledged accept"),
-        (ACCEPTED + f"{10**11} delivered a 1\n", "", "after an acknowledged accept"),
-        (ACCEPTED + "4 delivered a 1\n", "", None),
+        ("1 delivered a@0-0 1\n", "a", None),
+        ("1 delivered a@0-0 1\n2 done a", "", "neither done nor"),
+        (ACCEPTED + "4 delivered a@0-0 3\n", "", "after an acknowledged accept"),
+        (ACCEPTED + "4 delivered a@0-0 2\n5 accepted a@0-0 2\n", "", "after an acknowledged accept"),
+        (ACCEPTED + f"{10**11} delivered a@0-0 1\n", "", "after an acknowledged accept"),
+        (ACCEPTED + "4 delivered a@0-0 1\n", "", None),
+        (ACCEPTED + "4 delivered a@0-9 3\n", "", None),
+        (ACCEPTED + f"{10**10} delivered later-{10**10}@0-1 1\n", "", None),
+        (ACCEPTED + f"{9 * 10**9} delivered later-{10**10}@0-1 1\n", "", "early"),
+        (ACCEPTED + f"{10**11} delivered later-{10**10}@0-1 1\n", "", "stalled"),
+        (POSTPONED + f"{4 * 10**9} returned a@0-1 1\n", "a", None),
+        (POSTPONED + f"{2 * 10**9} returned a@0-1 1\n", "a", "early"),
+        (POSTPONED + f"{10**11} delivered a@0-1 1\n", "a", "stalled"),
+        (POSTPONED, "", "neither done nor"),
     ],
 )
 def test_violations(journal: str, dead_letters: str, violation: str | None) -> None:

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, Final
 
-from campaigns.queues.journal import FLAKY, HOPELESS, POISON, SLOW
+from campaigns.queues.journal import FLAKY, HOPELESS, POISON, POSTPONED, POSTPONED_S, SLOW
 
 LOCK_MS: Final = 2000
 _THREADS: Final = 4
@@ -38,8 +38,15 @@ def with_sdk(group: str, topic: str, connection: dict[str, Any]) -> None:
 
     def work() -> None:
         for job in queue:
-            name = job.value.decode()
+            name = f"{job.value.decode()}@{job.record.partition}-{job.record.offset}"
             note("delivered", name, job.delivery_count)
+            if name.startswith(POSTPONED) and job.delivery_count == 1:
+                is_copy = "__delay.group" in dict(job.headers)
+                note("returned" if is_copy else "postponing", name, 1)
+                if not is_copy:
+                    with suppress(KafkaError):
+                        job.release(delay=POSTPONED_S).get()
+                    continue
             time.sleep(1.5 * LOCK_MS / 1000 if name.startswith(SLOW) else 0.002)
             outcome = outcome_of(name, job.delivery_count)
             with suppress(KafkaError):  # the SDK logs it
@@ -67,7 +74,8 @@ def with_confluent(group: str, topic: str, connection: dict[str, Any]) -> None:
             accepted = []
             for message in consumer.poll(0.3):
                 assert message.error() is None, message.error()
-                name, count = (message.value() or b"").decode(), message.delivery_count() or 0
+                name = f"{(message.value() or b'').decode()}@{message.partition()}-{message.offset()}"
+                count = message.delivery_count() or 0
                 note("delivered", name, count)
                 outcome = outcome_of(name, count)
                 consumer.acknowledge(message, AcknowledgeType[outcome])

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import math
 import sys
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from itertools import count
 from pathlib import Path
 from random import Random
 from typing import Final
 
+import confluent_kafka
 from contract.kafka_tools import JAVA, KafkaTools, NoKafkaToolsError, compiled
 from klamm.client import Admin, ConfigResource, KafkaError, NewTopic, Producer
 
 from campaigns.child_process import ChildProcess
 from campaigns.cluster.cluster import Cluster
-from campaigns.queues.journal import FLAKY, HOPELESS, PLAIN, POISON, SLOW
+from campaigns.queues.journal import FLAKY, HOPELESS, LATER, PLAIN, POISON, POSTPONED, SLOW
 from campaigns.queues.worker import LOCK_MS
 from campaigns.workload import Options, Report, Workload, say
 
@@ -27,11 +30,13 @@ _PARTITIONS: Final = 3
 _GROUP_SETTINGS: Final = {
     "share.auto.offset.reset": "earliest",  # jobs are written before the first worker has started
     "share.record.lock.duration.ms": str(LOCK_MS),
-    "share.retry.backoff.ms": "20",
+    "share.retry.backoff.ms": "300",  # so the first pauses are in place, and the last ones in the ladder
+    "share.retry.backoff.max.ms": "3000",
     "errors.deadletterqueue.topic.name": DEAD_LETTERS,
     "errors.deadletterqueue.copy.record.enable": "true",
 }
-_JOB_WEIGHTS: Final = {PLAIN: 900, FLAKY: 60, POISON: 20, HOPELESS: 15, SLOW: 5}
+_JOB_WEIGHTS: Final = {PLAIN: 750, LATER: 110, POSTPONED: 40, FLAKY: 60, POISON: 20, HOPELESS: 15, SLOW: 5}
+_DELAY_S_MAX: Final = 20
 _BURST: Final = 5
 _WAIT_SECONDS_MAX: Final = 120
 
@@ -39,7 +44,7 @@ _WAIT_SECONDS_MAX: Final = 120
 class QueueWorkload(Workload):
     """Each start of a worker writes a journal, which `journal.py` describes."""
 
-    target_topics = (TOPIC,)
+    target_topics = (TOPIC, f"{TOPIC}.delayed", f"{TOPIC}.ladder")
     burst_every_s = 0.025
 
     def __init__(self, cluster: Cluster, options: Options, report: Report) -> None:
@@ -60,6 +65,7 @@ class QueueWorkload(Workload):
         self.admin.create_topics(
             [NewTopic(TOPIC, _PARTITIONS, 3), NewTopic(DEAD_LETTERS, 1, 3, topic_configs=for_dead_letters)]
         )
+        self.admin.ensure_delays(TOPIC)
         self.admin.alter_configs([ConfigResource("group", GROUP, _GROUP_SETTINGS)])
         for library in self._commands:
             self.start_worker(library)
@@ -98,16 +104,37 @@ class QueueWorkload(Workload):
 
     def _write(self) -> None:
         random, numbers = Random(self.options.seed), count()
+        confluent = confluent_kafka.Producer(
+            {**self.cluster.connection("confluent-kafka"), "enable.idempotence": True, "log_level": 0}
+        )
+
+        def note(job: str, error: object, _: object) -> None:
+            if error is None:
+                self.jobs.append(job)
+
         with Producer(**self.cluster.connection("klamm")) as producer:
             while not self._stopping.wait(self.burst_every_s):
                 for kind in random.choices(list(_JOB_WEIGHTS), list(_JOB_WEIGHTS.values()), k=_BURST):
-                    job = f"{kind}-{next(numbers)}"
-                    sent = producer.send(TOPIC, job.encode(), partition=random.randrange(_PARTITIONS))
+                    delay_s = random.uniform(0, _DELAY_S_MAX)
+                    job = f"{kind}-{time.monotonic_ns() + int(delay_s * 1e9) if kind == LATER else next(numbers)}"
+                    if kind != LATER:
+                        sent = producer.send(TOPIC, job.encode(), partition=random.randrange(_PARTITIONS))
+                    elif random.random() < 0.5:
+                        sent = producer.send(TOPIC, job.encode(), delay=delay_s)
+                    else:
+                        due = {"deliverAfter": str(math.ceil((time.time() + delay_s) * 1000))}
+                        confluent.produce(f"{TOPIC}.delayed", job, headers={**due}, on_delivery=partial(note, job))
+                        continue
                     sent.add_callback(lambda name, _: self.jobs.append(name), job)
+                confluent.poll(0)
+        confluent.flush(_WAIT_SECONDS_MAX)
 
     def _is_drained(self) -> bool:
         try:
             offsets = self.admin.list_share_group_offsets(GROUP)
+            # The second look finds a job that has become due since the first one.
+            if self.admin.count_scheduled([TOPIC]) != 0 or self.admin.list_share_group_offsets(GROUP) != offsets:
+                return False
         except KafkaError as error:
             if not error.retriable:
                 raise
