@@ -58,6 +58,7 @@ ROWS: Final = (
     *SHARE,
     _klamm_only("jobs", "10,000 jobs for 20 workers of the SDK", queues.jobs, 1, alone=True),
     _klamm_only("dramatiq", "Dramatiq on Klamm and on Valkey", dramatiq.beside_valkey, 1, alone=True),
+    _klamm_only("waiting", "a million scheduled jobs, against none", queues.waiting, 1, alone=True),
     _klamm_only("registry", "a new cluster with a schema registry", registry.first_schema, 0),
     _klamm_only("schemas", "a registry with 10,000 schemas", registry.many_schemas, 0),
     *COSTS,

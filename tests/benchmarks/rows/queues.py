@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from benchmarks import loads
+from benchmarks import loads, usage
 from benchmarks.apache_kafka import COLLECTOR
 from benchmarks.row import RATE, Sample, Work
 from confluent_kafka import Producer
@@ -70,9 +70,37 @@ def jobs(work: Work) -> Iterator[Sample]:
     yield Sample("one at a time", count / _drain(work, count, workers=1, job_ms=0)[0], "jobs/s")
 
 
-def _drain(work: Work, count: int, *, workers: int, job_ms: int) -> tuple[float, float]:
+def waiting(work: Work) -> Iterator[Sample]:
+    """One broker has a topic that is set up for delays. One worker of the SDK takes 10,000 due jobs, and waits until
+    each accept is stored; that is done twice, and the second run counts. Then 1,000,000 jobs of 100 B are scheduled for
+    1 to 30 days, and the same is measured again. Memory is the growth of the cluster's resident memory (RSS). Last,
+    2,000 jobs are delayed by 1 to 25 s, and a consumer notes how late they arrive. None may be early."""
+    topic, count, rates, memory = work.topic(1), work.count(10_000), [], []
+
+    def send(mode: str, number: int) -> list[float]:
+        return loads.run(
+            loads.program("delayed_sender", work.klamm.sdk_servers, topic, mode, number, python=work.python)
+        )
+
+    for scheduled in (0, work.count(1_000_000)):
+        if (found := send("fill", scheduled)) != [scheduled]:
+            raise loads.ClientError(f"{found[0]:.0f} of {scheduled} jobs are scheduled")
+        usage.wait_until_quiet(work.pids())
+        rates.append([count / _drain(work, count, workers=1, job_ms=0, topic=topic)[0] for _ in range(2)][1])
+        memory.append(usage.memory(work.pids()).rss_mb)
+    least, median, most = send("time", 2_000)
+    if least < 0:
+        raise loads.ClientError(f"a job was {-least:.3f} s early")
+    yield Sample("more memory", memory[1] - memory[0], "MB")
+    yield Sample("due jobs, none waiting", rates[0], "jobs/s")
+    yield Sample("due jobs beside the waiting ones", rates[1], "jobs/s")
+    yield Sample("lateness, median", median, "s")
+    yield Sample("lateness, 99th percentile", most, "s")
+
+
+def _drain(work: Work, count: int, *, workers: int, job_ms: int, topic: str = "") -> tuple[float, float]:
     """Returns the seconds until all jobs are done, and the processor seconds of the workers."""
-    topic = work.topic(1)
+    topic = topic or work.topic(1)
     configure_group(work.servers, topic, FROM_THE_START)
     loads.produce(work.servers, topic, count - 1, 1, RECORD_SIZE, "all")  # it sends one more record to connect
     worker = loads.program("job_worker", work.klamm.sdk_servers, topic, job_ms, python=work.python)

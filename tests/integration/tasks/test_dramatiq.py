@@ -88,7 +88,7 @@ def test_delays_retries_and_dead_letters(klamm: Kit, broker: KlammBroker, worker
     note.send("bad")
     elsewhere = note.message("copied").copy(queue_name="other").encode()
     klamm.topic("default").seed([b"junk", note.message().copy(actor_name="gone").encode(), elsewhere])
-    queue.wait_drained()
+    queue.wait_drained(scheduled=2)
     assert sorted(seen) == ["bad", "copied"] and not broker.get_declared_delay_queues()
     with pytest.raises(dramatiq.QueueJoinTimeout):
         broker.join("default", timeout=0)
