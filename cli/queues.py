@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 commands = command_group()
 
-_COUNTS: Final = ("lag", "waiting", "in work", "delayed", "archiving")
+_COUNTS: Final = ("lag", "waiting", "in work", "paused", "archiving")
 
 
 @commands.command("list")
@@ -50,17 +50,18 @@ _COUNTS: Final = ("lag", "waiting", "in work", "delayed", "archiving")
 def list_queues(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
     """List the queues, and how many jobs they have."""
     with connected_admin(bootstrap_servers) as admin:
-        groups = admin.describe_share_groups(queue_names(admin)).values()
-        found = [(group, backlog_of(admin.list_share_group_offsets(group.group_id).values())) for group in groups]
+        found = [
+            (g.group_id, len(g.members), backlog_of(at.values()), n) for g, at, n in _look(admin, queue_names(admin))
+        ]
     if as_json:
-        print_json([{"group_id": g.group_id, "members": len(g.members), **backlog._asdict()} for g, backlog in found])
+        print_json([{"group_id": g, "members": m, **backlog._asdict(), "scheduled": n} for g, m, backlog, n in found])
         return
     if not found:
         say("There are no queues. To create one, run: klamm queues setup NAME")
         return
-    print_table(("queue", "members", *_COUNTS), [(g.group_id, len(g.members), *backlog[:5]) for g, backlog in found])
-    for group, backlog in found:
-        _print_problems(group.group_id, backlog)
+    print_table(("queue", "members", *_COUNTS, "scheduled"), [(g, m, *backlog[:5], n) for g, m, backlog, n in found])
+    for name, _, backlog, _ in found:
+        _print_problems(name, backlog)
 
 
 @commands.command("describe")
@@ -75,19 +76,28 @@ def describe_queues(
 ) -> None:
     """Show the jobs in each partition, and the members."""
     with connected_admin(bootstrap_servers) as admin, suggesting(names or (), lambda: _all_groups(admin)):
-        groups = admin.describe_share_groups(names or queue_names(admin)).values()
-        found = [(group, dict(sorted(admin.list_share_group_offsets(group.group_id).items()))) for group in groups]
+        found = list(_look(admin, names or queue_names(admin)))
     if as_json:
-        print_json([_document(group, offsets) for group, offsets in found])
+        print_json([{**_document(group, offsets), "scheduled": scheduled} for group, offsets, scheduled in found])
         return
     if not found:
         print("There are no queues.")
-    for group, offsets in found:
-        print(f"queue {group.group_id}   {group.state}   {count_of(len(group.members), 'member')}")
+    for group, offsets, scheduled in found:
+        members, later = count_of(len(group.members), "member"), "?" if scheduled is None else scheduled
+        print(f"queue {group.group_id}   {group.state}   {members}   {later} scheduled")
         _print_partitions(offsets)
         if group.members:
             print_members(group)
         _print_problems(group.group_id, backlog_of(offsets.values()))
+
+
+def _look(
+    admin: Admin, names: list[str]
+) -> Iterator[tuple[GroupDescription, dict[TopicPartition, ShareOffsets], int | None]]:
+    """Yields each queue with its progress, and the number of its scheduled jobs."""
+    for group in admin.describe_share_groups(names).values():
+        offsets = dict(sorted(admin.list_share_group_offsets(group.group_id).items()))
+        yield group, offsets, admin.count_scheduled({each.topic for each in offsets})
 
 
 def _duration(name: str, text: str) -> Any:
@@ -171,13 +181,16 @@ def delete_queues(
 ) -> None:
     """Delete queues without members.
 
-    They forget which jobs are done, and lose their settings. All topics stay.
+    They forget which jobs are done, and lose their settings. All topics stay, and so do their scheduled jobs.
     """
     what = f"queue{'s' if len(names) > 1 else ''} {', '.join(names)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(names, lambda: _all_groups(admin)):
         confirm(f"Delete {what} with all settings", bootstrap_servers, yes=yes)
+        has_scheduled = any(scheduled != 0 for *_, scheduled in _look(admin, names))
         admin.delete_share_groups(names)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
+    if has_scheduled:
+        say("Scheduled jobs will still arrive in their topic. To delete them too, run: klamm topics delete TOPIC")
 
 
 def _milliseconds(text: str | None, option: str) -> int | None:
@@ -194,7 +207,7 @@ def _all_groups(admin: Admin) -> list[str]:
 
 def _print_partitions(offsets: Mapping[TopicPartition, ShareOffsets]) -> None:
     def counts(each: ShareOffsets) -> tuple[int | None, ...]:
-        known = each.lag, each.waiting, each.in_work, each.delayed, each.archiving
+        known = each.lag, each.waiting, each.in_work, each.paused, each.archiving
         return (None,) * len(known) if each.lag is None else known
 
     columns = ("topic", "partition", "start offset", *_COUNTS, "attempts")

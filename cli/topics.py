@@ -132,6 +132,8 @@ def list_topics(bootstrap_servers: BootstrapServers = None, as_json: Json = Fals
     ]
     if rows:
         print_table(("topic", "partitions", "replicas", "state"), rows)
+        if any(topic.delays_for for topic in topics):
+            say("The topics NAME.delayed and NAME.ladder keep the delayed records of NAME until they are due.")
     else:
         say("There are no topics. Create one with: klamm topics create NAME")
 
@@ -246,11 +248,17 @@ def delete_topics(
     yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
-    """Delete topics and all their records."""
-    what = f"topic{'s' if len(names) > 1 else ''} {', '.join(names)}"
+    """Delete topics and all their records.
+
+    That includes delayed records, and the topics NAME.delayed and NAME.ladder in which they wait.
+    """
     with connected_admin(bootstrap_servers) as admin, suggesting(names, admin.list_topics):
+        also = [each.name for each in admin.describe_topics() if each.main_topic in names and each.name not in names]
+        what = f"topic{'s' if len(names + also) > 1 else ''} {', '.join(names + also)}"
+        if also and (scheduled := admin.count_scheduled(names)):
+            what += f" ({count_of(scheduled, 'scheduled record')})"
         confirm(f"Delete {what} with all records", bootstrap_servers, yes=yes)
-        admin.delete_topics(names)
+        admin.delete_topics(names + also)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 
 

@@ -234,6 +234,11 @@ class TopicInfo(NamedTuple):
     partitions: tuple[PartitionInfo, ...]
     delays_for: UUID | None = None  # if it is an inbox or a ladder: the id of the topic whose delayed records it keeps
 
+    @property
+    def main_topic(self) -> str:
+        """For an inbox or a ladder, the name of the topic whose delayed records it keeps. Otherwise its own name."""
+        return self.name if self.delays_for is None else self.name.rpartition(".")[0]
+
 
 class BrokerAddress(NamedTuple):
     """The address of a broker's gRPC listener."""

@@ -10,6 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ..client.structs import ConfigResource, ConfigResourceType, NewTopic
+from ..cluster.delay_topics import target_name
+from ..proto.delays import BINDING
 from ..proto.errors import (
     GroupIdNotFoundError,
     NonEmptyGroupError,
@@ -119,11 +121,14 @@ def _delete_group(admin: Admin, name: str) -> bool:
 
 def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
     """Deletes and recreates topics to match the baseline. Returns False if there was nothing to do."""
-    admin, kept = client.admin, baseline.kept[-1].topics
-    present = [topic for topic in user_topics(client) if topic.name not in kept]
-    unused = _unused(client, [topic for topic in present if topic.name in baseline.empty_topics], baseline.empty_topics)
+    admin, kept, empty, topics = client.admin, baseline.kept[-1].topics, baseline.empty_topics, user_topics(client)
+    # An inbox and a ladder are bound to the id of their topic, so they are set up again with it.
+    bound = {name for name, topic in empty.items() if BINDING in topic.topic_configs and target_name(name) in empty}
+    bound |= {topic.name for topic in topics if topic.name in kept and topic.delays_for and topic.main_topic in empty}
+    present = [topic for topic in topics if topic.name not in kept - bound]
+    unused = _unused(client, [topic for topic in present if topic.name in empty.keys() - bound], empty)
     doomed = [topic.name for topic in present if topic.name not in unused]
-    missing = [topic for name, topic in baseline.empty_topics.items() if name not in unused]
+    missing = [topic for name, topic in empty.items() if name not in unused | bound]
     if doomed:
         with contextlib.suppress(UnknownTopicOrPartitionError):
             admin.delete_topics(doomed, CHANGE_TIMEOUT_MS)
@@ -134,7 +139,10 @@ def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
             client.await_metadata()
             for topic in missing:
                 ensure_topic(client, topic.name, topic.num_partitions, None, topic.topic_configs)
-    return bool(doomed or missing)
+    for name in {target_name(name) for name in bound}:
+        client.await_metadata()
+        admin.ensure_delays(name)
+    return bool(doomed or missing or bound)
 
 
 def _unused(client: KitClient, topics: Collection[TopicInfo], wanted: Mapping[str, NewTopic]) -> set[str]:

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, Final
 
 from ..client.admin.queue_setup import BACKOFF, DEAD_LETTER_TOPIC
 from ..client.operations import queues
 from ..client.operations.dead_letters import origin_of
 from ..client.operations.wording import count_of
+from ..client.produce.inbox import to_inbox
 from ..deploy.machine.errors import ClusterStateError
 from ..deploy.machine.settings import as_texts
 from ..proto.identifiers import TopicPartition
 from .group import Group
 from .kit_client import KitClient
-from .record import Record
+from .record import Headers, Record, seeds
 from .topic import Topic, described
 from .waiting import WAIT_SECONDS_MAX, NotYet, Twin, awaitable, wait_for
 
@@ -55,11 +57,34 @@ class Queue:
         return self._group.members()
 
     def progress(self) -> dict[TopicPartition, ShareOffsets]:
-        """Returns the `lag` of each partition, and how many jobs are `waiting`, `in_work` and `delayed`."""
+        """Returns the `lag` of each partition, and how many jobs are `waiting`, `in_work` and `paused`."""
         return wait_for(lambda: self._look()[1], f"the coordinator of queue {self.name!r}")
 
-    def wait_drained(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+    def send(
+        self, value: Any, *, delay: float | timedelta | None = None, key: Any = None, headers: Headers | None = None
+    ) -> None:
+        """Writes a job to the queue's first topic, encoded as by `Topic.seed`. `delay` is seconds or a timedelta."""
+        __tracebackhide__ = True
+        topic = min(self.progress()).topic
+        [seed] = seeds([value], key=key, headers=headers, partition=None, timestamp=None)
+        if delay is not None:
+            topic, with_time, _ = to_inbox(topic, seed.headers, None, delay, None)
+            seed = seed._replace(headers=list(with_time))
+        self._client.write(topic, [seed], aborted=False, timeout_s=WAIT_SECONDS_MAX)
+
+    def scheduled(self) -> int:
+        """Returns how many jobs are not due yet. One that is just being moved can count twice."""
+
+        def look() -> int | NotYet:
+            count = self._client.admin.count_scheduled({each.topic for each in self._look()[1]})
+            return NotYet("a leader does not answer") if count is None else count
+
+        return wait_for(look, f"the scheduled jobs of queue {self.name!r}")
+
+    def wait_drained(self, *, scheduled: int = 0, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Waits until every job is accepted or archived, and all dead letters are written.
+
+        `scheduled` is the number of jobs that must be left because they are not due yet.
 
         :raises WaitTimeoutError: says which jobs are left, and why
         """
@@ -68,9 +93,12 @@ class Queue:
         def look() -> NotYet | None:
             group, offsets = self._look()
             left = [f"{name}: {why}" for name, each in sorted(offsets.items()) if (why := self._left(name, each))]
+            if (count := self._client.admin.count_scheduled({each.topic for each in offsets})) != scheduled:
+                advice = f"call klamm.time.advance to make jobs due, or pass scheduled={count}"
+                left.insert(0, "a leader does not answer" if count is None else f"{count} scheduled: {advice}")
             if offsets and not left:
-                # A worker may have written a further job into a partition that was looked at before its own.
-                return None if len(offsets) == 1 or self._look()[1] == offsets else NotYet("new jobs keep coming")
+                # A job may have become due, or a worker may have written one, after its partition was looked at.
+                return None if self._look()[1] == offsets else NotYet("new jobs keep coming")
             if len(left) > _PARTITIONS_SHOWN_MAX:
                 left[_PARTITIONS_SHOWN_MAX:] = [f"{len(left) - _PARTITIONS_SHOWN_MAX} more partitions"]
             return NotYet("; ".join((*left, _workers(group, offsets))))
@@ -142,6 +170,8 @@ class AsyncQueue(Twin[Queue]):
 
     members = awaitable(Queue.members)
     progress = awaitable(Queue.progress)
+    send = awaitable(Queue.send)
+    scheduled = awaitable(Queue.scheduled)
     wait_drained = awaitable(Queue.wait_drained)
     wait_members = awaitable(Queue.wait_members)
     dead_letters = awaitable(Queue.dead_letters)
@@ -168,7 +198,7 @@ def jobs_left(offsets: ShareOffsets) -> str:
     kinds = {
         "waiting for a worker": offsets.waiting,
         "held by a worker that has not acknowledged them": offsets.in_work,
-        "in the pause before the next attempt, which klamm.time.advance ends": offsets.delayed,
+        "in the pause before the next attempt, which klamm.time.advance ends": offsets.paused,
         f"waiting for their dead letters{problem}": offsets.archiving,
     }
     left = ", ".join(f"{count} {kind}" for kind, count in kinds.items() if count)

@@ -140,6 +140,8 @@ class Topic:
             if len(matching) >= count:
                 return matching
             seen = f"{len(records)} in the topic" + ("" if where is None else f", {len(matching)} of them matching")
+            if scheduled := self._client.admin.count_scheduled([self.name]):
+                seen += f"; {scheduled} scheduled: call klamm.time.advance to make them due"
             last = sorted(records, key=lambda record: record.timestamp)[-3:]
             return NotYet("; ".join((seen, *reader.remarks(), *([f"the last: {last}"] if last else []))))
 

@@ -6,9 +6,11 @@ offsets of a log are the exception: those describe a replica.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from ...cluster.delay_topics import target_of
 from ...cluster.process.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
@@ -72,6 +74,12 @@ def partition_families(partitions: Partitions) -> Iterator[Family]:
         yield Family(name, Kind.GAUGE, documentation, _of_leaders(partitions, of_leader))
     for name, documentation, of_replica in _OF_REPLICAS:
         yield Family(name, Kind.GAUGE, documentation, _of_replicas(partitions, of_replica))
+    scheduled: Counter[str] = Counter()
+    for each in tuple(partitions.by_key.values()):
+        if each.leader is not None and (topic := target_of(partitions.image, each.topic)) is not None:
+            scheduled[topic] += max(0, each.last_stable_offset - each.log.log_start_offset)
+    samples = (Sample(count, label("topic", topic)) for topic, count in scheduled.items())
+    yield Family("klamm_scheduled_records", Kind.GAUGE, "Delayed records that have not arrived yet.", samples)
 
 
 def _of_leaders(partitions: Partitions, value: OfLeader) -> Iterator[Sample]:

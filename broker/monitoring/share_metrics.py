@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_STATES: Final = ("waiting", "in_work", "delayed", "archiving")
+_STATES: Final = {"waiting": "waiting", "in_work": "in_work", "paused": "delayed", "archiving": "archiving"}
+"""The field of `Progress` for each label."""
 _GROUPS_AT_ONCE: Final = 16
 _WATCH_SECONDS: Final = 30
 _NOTICE_SECONDS: Final = 86_400
@@ -116,9 +117,9 @@ class QueueMetrics:
             Kind.GAUGE,
             "The lag of the share group, by the state of its records.",
             (
-                Sample(getattr(it, state), f"{labels},{label('state', state)}")
+                Sample(getattr(it, field), f"{labels},{label('state', state)}")
                 for labels, it in rows
-                for state in _STATES
+                for state, field in _STATES.items()
             ),
         )
         yield Family(

@@ -501,6 +501,7 @@ class Admin:
         self._thread = loop_thread()
 
     create_topics = _blocking(AsyncAdmin.create_topics)
+    count_scheduled = _blocking(AsyncAdmin.count_scheduled)
     ensure_delays = _blocking(AsyncAdmin.ensure_delays)
     delete_topics = _blocking(AsyncAdmin.delete_topics)
     delete_records = _blocking(AsyncAdmin.delete_records)

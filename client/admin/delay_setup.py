@@ -1,20 +1,21 @@
-"""The method of Admin and AsyncAdmin that sets a topic up for delayed records (`proto/delays.py`)."""
+"""The methods of Admin and AsyncAdmin for delayed records (`proto/delays.py`)."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from typing import Final
 
 from ...proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX, LEVELS, REQUIRED_SETTINGS, SIZE_LIMITS
 from ...proto.errors import InvalidTopicError, TopicAlreadyExistsError, UnknownTopicOrPartitionError
-from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
+from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
 from ..consume.positions import EARLIEST, LATEST
 from ..structs import ConfigEntry, ConfigResource, ConfigResourceType, CreatedTopic, NewTopic, TopicInfo
 from .share_groups import AsyncShareGroupAdmin
 
 _SEGMENTS: Final = {"segment.ms": "3600000", "segment.bytes": str(RECORD_BATCH_BYTES_MAX)}
 """Moved records leave the disk only with their segment."""
+_COUNT_MS_MAX: Final = 2_000
 
 
 class AsyncDelayAdmin(AsyncShareGroupAdmin):
@@ -25,6 +26,21 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
     describe_topics: Callable[..., Awaitable[list[TopicInfo]]]
     describe_configs: Callable[..., Awaitable[dict[ConfigResource, list[ConfigEntry]]]]
     alter_configs: Callable[..., Awaitable[None]]
+
+    async def count_scheduled(self, topics: Collection[str]) -> int | None:
+        """Returns how many delayed records have not arrived in these topics yet, or None if a leader does not answer.
+
+        A record that is being moved just then can count twice, but none is left out.
+        """
+        found = [each for each in await self.describe_topics() if each.delays_for and each.main_topic in topics]
+        names = [TopicPartition(topic.name, each.partition) for topic in found for each in topic.partitions]
+        count = 0
+        for sign, which in ((-1, EARLIEST), (1, LATEST)):  # in this order, because a move appends before it deletes
+            offsets = await self.list_offsets(dict.fromkeys(names, which), within_ms=_COUNT_MS_MAX)
+            if len(offsets) < len(names):
+                return None
+            count += sign * sum(each.offset for each in offsets.values() if each)
+        return count
 
     async def ensure_delays(self, topic: str) -> None:
         """Creates the two topics in which the delayed records of `topic` wait, unless they exist.

@@ -18,7 +18,7 @@ class ShareOffsets(NamedTuple):
     lag: int | None = None  # not final yet: the sum of the next four
     waiting: int = 0  # could be delivered now
     in_work: int = 0
-    delayed: int = 0  # in the pause before their next attempt
+    paused: int = 0  # in the pause before their next attempt
     archiving: int = 0  # failed for the last time, but their dead letters are not written yet
     attempts: tuple[int, ...] = ()  # at index n: how many that are not final have been delivered n + 1 times
     problem: str = ""  # why dead letters cannot be written

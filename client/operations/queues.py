@@ -23,7 +23,7 @@ class Backlog(NamedTuple):
     lag: int
     waiting: int
     in_work: int
-    delayed: int
+    paused: int
     archiving: int
     attempts: tuple[int, ...]
     unknown: int  # how many partitions are missing in the sums, because their leaders did not answer
@@ -38,7 +38,7 @@ def backlog_of(partitions: Collection[ShareOffsets]) -> Backlog:
         lag=sum(each.lag or 0 for each in partitions),
         waiting=sum(each.waiting for each in partitions),
         in_work=sum(each.in_work for each in partitions),
-        delayed=sum(each.delayed for each in partitions),
+        paused=sum(each.paused for each in partitions),
         archiving=sum(each.archiving for each in partitions),
         attempts=tuple(map(sum, zip_longest(*(each.attempts for each in partitions), fillvalue=0))),
         unknown=sum(each.lag is None for each in partitions),

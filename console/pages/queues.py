@@ -30,16 +30,18 @@ async def listing(request: Request) -> Response:
     admin, wanted = visit_of(request).admin(), request.query_params.get("name", "")
     groups = rows_of(request, [g for g in await admin.list_share_groups() if wanted.lower() in g.group_id.lower()])
     backlogs: dict[str, Backlog] = {}
+    scheduled: dict[str, int | None] = {}
 
     async def ask(group_id: str) -> None:
         with suppress(KafkaError):  # the row then has question marks
-            backlog = backlog_of((await admin.list_share_group_offsets(group_id)).values())
-            backlogs[group_id] = backlog
+            offsets = await admin.list_share_group_offsets(group_id)
+            backlogs[group_id] = backlog_of(offsets.values())
+            scheduled[group_id] = await admin.count_scheduled({each.topic for each in offsets})
 
     with suppress(TimeoutError):
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
             await asyncio.gather(*(ask(each.group_id) for each in groups.items))
-    return render(request, "queues.html", groups=groups, backlogs=backlogs, wanted=wanted)
+    return render(request, "queues.html", groups=groups, backlogs=backlogs, scheduled=scheduled, wanted=wanted)
 
 
 async def queue_page(request: Request) -> Response:
@@ -66,6 +68,7 @@ async def queue_page(request: Request) -> Response:
         group=group,
         rows=rows_of(request, sorted(offsets.items())),
         backlog=backlog_of(offsets.values()),
+        scheduled=await admin.count_scheduled({each.topic for each in offsets}),
         topic=topic,
         letters=letters,
         sent_until={name.partition: each.offset for name, each in (sent or {}).items() if name.topic == topic},

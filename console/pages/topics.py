@@ -27,9 +27,8 @@ from . import schemas
 async def _listed(request: Request) -> Rows[TopicInfo]:
     wanted, internal = request.query_params.get("name", "").lower(), "internal" in request.query_params
     topics = await visit_of(request).admin().describe_topics()
-    return rows_of(
-        request, [each for each in topics if wanted in each.name.lower() and (internal or not each.is_internal)]
-    )
+    shown = (each for each in topics if internal or not (each.is_internal or each.delays_for))
+    return rows_of(request, [each for each in shown if wanted in each.name.lower()])
 
 
 async def listing(request: Request) -> Response:
@@ -129,7 +128,8 @@ async def _delete(request: Request, form: FormData) -> str:
     name = request.path_params["topic"]
     if text_of(form, "confirmation") != name:
         raise ValueError("to delete the topic with all its records, type its name")
-    await visit_of(request).admin().delete_topics([name])
+    admin = visit_of(request).admin()
+    await admin.delete_topics({name, *(each.name for each in await admin.describe_topics() if each.main_topic == name)})
     return f"The topic {name} was deleted."
 
 

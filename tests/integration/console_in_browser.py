@@ -345,7 +345,7 @@ def test_a_queue_shows_its_jobs_and_dead_letters(page: Page, cluster: StandingCl
             wait_for(lambda: admin.list_share_group_offsets("mailers")[TopicPartition("mails", 0)][2:6] == (2, 0, 1, 1))
             page.get_by_role("link", name="Queues").click()
             page.get_by_role("link", name="mailers").click()
-            expect(page.locator("#backlog")).to_contain_text("0 waiting, 1 in work, 1 delayed")
+            expect(page.locator("#backlog")).to_contain_text("0 waiting, 1 in work, 1 paused")
             expect(page.locator("#dead-letters")).to_contain_text("<b>no such mailbox</b>")
             expect(page.locator("#members")).to_contain_text("mailer")
             picture(page, "queue")

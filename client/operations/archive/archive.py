@@ -8,7 +8,7 @@ import json
 import os
 import sys
 import zlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
@@ -278,6 +278,14 @@ class Archive:
         ]
         return sorted([*topic.lost, *(each for each in found if each not in topic.lost)], key=lambda each: each[:3])
 
+    def drop_files(self, topic: ArchivedTopic, below: int, save: Callable[[ArchivedTopic], None]) -> None:
+        """Deletes the files of a ladder that begin below this offset, after `save` has taken them off the manifest."""
+        ends = {name: end for name, end in topic.file_ends["0"].items() if end > below}
+        save(topic := replace(topic, file_ends={"0": ends}, sizes_bytes=()))
+        for path in self.partition_of(topic, 0).files():
+            if int(path.stem) < below:
+                path.unlink()
+
     def with_file_ends(self, topic: ArchivedTopic) -> ArchivedTopic:
         """Notes where the files end that the manifest does not know yet."""
         ends = {str(number): self.partition_of(topic, number).file_ends() for number in range(topic.partitions)}
@@ -351,6 +359,10 @@ class ArchivedPartition:
         """The offset after the last intact record, or None if there is none."""
         last = self.last_record()
         return None if last is None else last[0].offset + 1
+
+    def free_offset(self) -> int:
+        """An offset after those of all files, even damaged and missing ones."""
+        return max([0, *self.file_ends().values(), *(int(path.stem) + 1 for path in self.files())])
 
     def last_record(self) -> tuple[DecodedRecord, int] | None:
         """The last intact one, with its leader epoch. None if there is none."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -12,6 +12,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Final, TypeVar
 
+from ....proto.delays import INBOX_SUFFIX
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
     CorruptRecordError,
@@ -46,6 +47,7 @@ _RIGHTS: Final = (
     "A backup needs the operations Describe and DescribeConfigs on the cluster, Read and DescribeConfigs on all "
     "topics, and Describe and DescribeConfigs on all groups"
 )
+_ROUNDS_MAX: Final = 20
 _STEM_MAX: Final = 200
 """Names of topics have at most 249 characters, and those of files 255."""
 
@@ -100,8 +102,8 @@ async def back_up(
         cluster = await admin.describe_cluster()
         if before is not None and before.cluster_id != cluster.cluster_id:
             raise KafkaConfigurationError(f"{folder} has a backup of another cluster, {before.cluster_id}")
-        chosen = await _chosen(admin, topics, with_schemas)
-        cut_back, unchecked = await compare(archive, before, consumer, chosen)
+        chosen, sources = await _chosen(admin, topics, with_schemas)
+        cut_back, unchecked = await compare(archive, before, consumer, [each for each in chosen if not each.delays_for])
         if before is not None:  # what was copied of these now counts as another topic of the same name
             earlier = [replace(each, topic_id="") if each.topic_id in cut_back else each for each in before.topics]
             before = replace(before, topics=earlier)
@@ -128,21 +130,27 @@ async def back_up(
                 archived[known.name] = known
                 archive.write(replace(manifest, topics=list(archived.values())))
 
+            replaced: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
             for topic in chosen:
                 already, skipped = copied.records, len(copied.skipped)
                 try:
                     if topic.name in unchecked:
                         raise unchecked[topic.name]
-                    await _repair(archive, archived[topic.name], admin, consumer, topic, copied, save)
-                    known = archived[topic.name]
-                    if await _tombstones_may_be_gone(archive, admin, known):
-                        # Saved first: after an interruption, the next backup would not see the gaps any more.
-                        save(replace(known, may_lack_deletions=True))
-                    ends, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
-                    if has_gaps and await _tombstones_may_be_gone(archive, admin, known):
-                        copied.may_lack_deletions.append(topic.name)
-                        known = replace(known, may_lack_deletions=True)
-                    archived[topic.name] = known
+                    if topic.delays_for:
+                        files, ends = archive.partition_of(archived[topic.name], 0), list[int]()
+                        begin = await _copy_scheduled(files, admin, consumer, sources[topic.main_topic], copied)
+                        replaced[topic.main_topic] = topic.name, begin
+                    else:
+                        await _repair(archive, archived[topic.name], admin, consumer, topic, copied, save)
+                        known = archived[topic.name]
+                        if await _tombstones_may_be_gone(archive, admin, known):
+                            # Saved first: after an interruption, the next backup would not see the gaps any more.
+                            save(replace(known, may_lack_deletions=True))
+                        ends, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
+                        if has_gaps and await _tombstones_may_be_gone(archive, admin, known):
+                            copied.may_lack_deletions.append(topic.name)
+                            known = replace(known, may_lack_deletions=True)
+                        archived[topic.name] = known
                 except KafkaError as error:
                     await admin.check_connection()  # raises if the whole cluster is gone
                     copied.records = already
@@ -151,19 +159,31 @@ async def back_up(
                     copied.topics += 1
                     on_progress(f"{topic.name}: {copied.records - already} new records")
                     if len(copied.skipped) == skipped:
-                        archived[topic.name] = _completed(archive, known, manifest.time, ends)
+                        archived[topic.name] = _completed(archive, archived[topic.name], manifest.time, ends)
+                        if topic.name in replaced:  # only now does the archive have the records that have left it
+                            ladder, begin = replaced[topic.name]
+                            archive.drop_files(archived[ladder], begin, save)
             archive.write(replace(manifest, topics=list(archived.values())))
         copied.passwords = len({credential.user for credential in credentials})
         return copied
 
 
-async def _chosen(admin: AsyncAdmin, names: Collection[str], with_schemas: bool) -> list[TopicInfo]:
-    """Returns the topics to copy. The schemas come last, so that the backup has the schema of each of its records."""
+async def _chosen(
+    admin: AsyncAdmin, names: Collection[str], with_schemas: bool
+) -> tuple[list[TopicInfo], dict[str, list[TopicInfo]]]:
+    """Returns the topics to copy, and the inbox and the ladder of each. The ladder stands for both, and comes just
+    before its topic. The schemas come last, so that the backup has the schema of each of its records.
+    """
     if names and with_schemas and SCHEMAS_TOPIC not in names and SCHEMAS_TOPIC in await admin.list_topics():
         names = [*names, SCHEMAS_TOPIC]
     found = [topic for topic in await admin.describe_topics(names or None) if names or not topic.is_internal]
-    wanted = (topic for topic in found if with_schemas or topic.name != SCHEMAS_TOPIC)
-    return sorted(wanted, key=lambda topic: topic.name == SCHEMAS_TOPIC)
+    mains, sources = {topic.main_topic for topic in found}, defaultdict(list)
+    for topic in sorted(await admin.describe_topics(), key=lambda topic: topic.name):
+        if topic.delays_for and topic.main_topic in mains:
+            sources[topic.main_topic].append(topic)
+    wanted = [topic for topic in found if not topic.delays_for and (with_schemas or topic.name != SCHEMAS_TOPIC)]
+    wanted = [*(each[-1] for each in sources.values()), *wanted]
+    return sorted(wanted, key=lambda topic: (topic.name == SCHEMAS_TOPIC, topic.main_topic)), sources
 
 
 def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, ends: list[int]) -> ArchivedTopic:
@@ -393,6 +413,37 @@ async def _repair(
     repaired, lost = await repair(archive, known, topic, consumer, read, save_repaired)
     copied.repaired += [each.describe(topic.name) for each in repaired]
     copied.lost += [each.describe(topic.name) for each in lost]
+
+
+async def _copy_scheduled(
+    files: ArchivedPartition, admin: AsyncAdmin, consumer: AsyncConsumer, sources: list[TopicInfo], copied: Copied
+) -> int:
+    """Copies all records of an inbox and then of its ladder into new files. Returns the offset of the first one.
+
+    A mover appends a record elsewhere before it deletes it. So if one was deleted before it could be read, another
+    round reads what the ladder has got since. The caller copies the topic afterwards, where due records have gone.
+    """
+    offsets = count(first_offset := files.free_offset())
+    try:
+        for topic in sources:
+            partitions = [TopicPartition(topic.name, each.partition) for each in topic.partitions]
+            ends = await consumer.beginning_offsets(partitions)
+            for _ in range(_ROUNDS_MAX):
+                done, ends, left_out = ends, await consumer.end_offsets(partitions), Copied()
+                begins = {partition: begin for partition, begin in done.items() if begin < ends[partition]}
+                async for record in _read(admin, consumer, topic, begins, ends, left_out):
+                    files.add(record._replace(offset=next(offsets), leader_epoch=0))
+                    copied.records += 1
+                if left_out.skipped:
+                    raise KafkaError("; ".join(left_out.skipped))
+                if not left_out.missed or topic.name.endswith(INBOX_SUFFIX):  # nothing moves into an inbox
+                    break
+            else:
+                raise KafkaError("its records are moved faster than they can be read; try again later")
+        files.finish()
+    finally:
+        files.abandon()
+    return first_offset
 
 
 async def _copy(

@@ -8,9 +8,8 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
-from uuid import UUID
 
-from ....proto.delays import BINDING
+from ....proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
     ErrorCode,
@@ -18,7 +17,6 @@ from ....proto.errors import (
     KafkaConfigurationError,
     KafkaError,
     KafkaTimeoutError,
-    UnknownTopicOrPartitionError,
     error_for,
 )
 from ....proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, TopicPartition
@@ -97,21 +95,25 @@ async def restore(
     if missing:
         raise KafkaConfigurationError(f"the backup in {folder} has no topic {', '.join(sorted(missing))}")
     chosen = _chosen(manifest, topics, with_schemas)
+    if alone := [each.name for each in manifest.topics if each.name in topics and BINDING in each.settings]:
+        raise KafkaConfigurationError(f"{alone[0]} has delayed records, which come back with their topic; name that")
     reading: dict[str, Any] = {"client_id": "klamm-restore", **settings}
     async with AsyncAdmin(**settings) as admin, AsyncConsumer(**reading) as consumer:
         there = {topic.name: topic for topic in await admin.describe_topics()}
         done = {topic.name: await _done(archive, admin, consumer, topic, there.get(topic.name)) for topic in chosen}
         missing = {topic.name for topic in chosen} - there.keys()
         await _check_groups(admin, manifest, missing)
+        ladders = await _ladders(admin, manifest, chosen, there)
+        checked = [*chosen, *ladders.values()]
         for topic in chosen:
             if any(done[topic.name]):
                 await _check_times(archive, admin, topic, done[topic.name])
         restored = Restored(
-            incomplete=[topic.name for topic in chosen if not topic.is_complete],
+            incomplete=[topic.name for topic in checked if not topic.is_complete],
             has_old_offsets=any(topic.has_old_offsets for topic in chosen),
-            lack_files=[topic.name for topic in chosen if archive.lacks_files(topic)],
+            lack_files=[topic.name for topic in checked if archive.lacks_files(topic)],
             may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
-            left_out=[each.describe(topic.name) for topic in chosen for each in archive.damage(topic)],
+            left_out=[each.describe(topic.name) for topic in checked for each in archive.damage(topic)],
             manifest_damage=archive.manifest_damage,
         )
         differing = await _differing_settings(admin, manifest)
@@ -128,9 +130,6 @@ async def restore(
         chosen = await _with_lifetime(admin, chosen)
         if keep_records:
             chosen = [replace(topic, settings={**topic.settings, **_NO_RETENTION}) for topic in chosen]
-        # An inbox or a ladder is an ordinary topic until it has its records.
-        unbound = [each.name for each in chosen if each.settings.get(BINDING)]
-        chosen = [replace(each, settings={k: v for k, v in each.settings.items() if k != BINDING}) for each in chosen]
         places: dict[TopicPartition, list[int]] = {}
         cluster = await admin.describe_cluster()
         brokers = len({broker.node_id for broker in cluster.brokers})
@@ -164,25 +163,21 @@ async def restore(
                     restored.expired.append(topic.name)
                 restored.topics += 1
                 on_progress(f"{topic.name}: {restored.records - count} records")
-        await _bind(admin, [name for name in unbound if name not in there or there[name].delays_for is None])
         await _restore_groups(admin, manifest, places, missing, restored)
         if not topics:
             await restore_settings(admin, manifest, restored)
         # After the settings: without its dead-letter topic, a group would drop the records that wait for it.
         await restore_share_groups(admin, manifest.share_groups, places, missing, restored)
+        for name, ladder in ladders.items():  # after the groups, because due records arrive at once
+            await admin.ensure_delays(name)
+            inbox, count = TopicPartition(name + INBOX_SUFFIX, 0), restored.records
+            async with AsyncProducer(**settings | _PRODUCER) as producer:
+                saved = archive.partition_of(ladder, 0).records(skip_damage=True)
+                await _write(saved, producer, inbox, 0, restored, (await consumer.end_offsets([inbox]))[inbox])
+            on_progress(f"{name}: {restored.records - count} scheduled records")
         if with_rights or (is_elsewhere and not topics):  # last, because they would slow the restore down
             await restore_quotas(admin, manifest, restored, replaces=with_rights)
         return restored
-
-
-async def _bind(admin: AsyncAdmin, names: Iterable[str]) -> None:
-    """Gives inboxes and ladders the new ids of their topics. If a topic is missing, their records wait for it."""
-    for name in sorted(names, reverse=True):  # a ladder before its inbox
-        try:
-            topic_id = (await admin.describe_topics([name.rpartition(".")[0]]))[0].topic_id
-        except UnknownTopicOrPartitionError:
-            topic_id = UUID(int=0)
-        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, {BINDING: str(topic_id)})])
 
 
 def _chosen(manifest: Manifest, names: Collection[str], with_schemas: bool) -> list[ArchivedTopic]:
@@ -191,7 +186,28 @@ def _chosen(manifest: Manifest, names: Collection[str], with_schemas: bool) -> l
     """
     schemas = [topic for topic in manifest.topics if topic.name == SCHEMAS_TOPIC and with_schemas]
     others = sorted((topic for topic in manifest.topics if topic.name != SCHEMAS_TOPIC), key=_has_dead_letters)
+    others = [topic for topic in others if BINDING not in topic.settings]  # see `_ladders`
     return [*schemas, *(topic for topic in others if not names or topic.name in names)]
+
+
+async def _ladders(
+    admin: AsyncAdmin, manifest: Manifest, chosen: list[ArchivedTopic], there: Mapping[str, TopicInfo]
+) -> dict[str, ArchivedTopic]:
+    """Returns the newest copy of the delayed records of each topic, unless the cluster still has their ladder.
+
+    :raises KafkaConfigurationError: other delayed records wait for the topic
+    """
+    names, ids = {topic.topic_id: topic.name for topic in chosen}, {str(topic.topic_id) for topic in there.values()}
+    by_age = sorted(manifest.topics, key=lambda topic: topic.complete_at or "")
+    newest = {names[bound]: each for each in by_age if (bound := each.settings.get(BINDING)) and bound in names}
+    ladders = {name: each for name, each in newest.items() if not {each.topic_id, each.settings[BINDING]} <= ids}
+    for name in ladders:
+        if await admin.count_scheduled([name]) != 0:
+            raise KafkaConfigurationError(
+                f"delayed records wait for the topic {name} already; delete {name}{INBOX_SUFFIX} and "
+                f"{name}{LADDER_SUFFIX} first, or leave it out"
+            )
+    return ladders
 
 
 def _has_dead_letters(topic: ArchivedTopic) -> bool:
@@ -379,6 +395,7 @@ async def _write(
     partition: TopicPartition,
     done: int,
     restored: Restored,
+    first_offset: int = 0,
 ) -> list[int]:
     """Writes the records after the first `done`. Returns the offsets that all of them had, in order."""
     places: list[int] = []
@@ -387,7 +404,7 @@ async def _write(
     for place, record in enumerate(records):
         places.append(record.offset)
         if place >= done:
-            sent[place] = await producer.send(
+            sent[first_offset + place] = await producer.send(
                 partition.topic, record.value, record.key, record.headers, partition.partition, record.timestamp
             )
             restored.records += not isinstance(record, Filler)

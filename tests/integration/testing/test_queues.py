@@ -23,7 +23,8 @@ from harness.console_browser import browser
 from harness.klamm_command import run_klamm
 from harness.sample_project import write_files
 from harness.samples import sample
-from klamm.client import Admin, Job, Producer, ShareConsumer
+from klamm.client import Admin, Job, KafkaError, Producer, ShareConsumer
+from klamm.client.operations.archive import backup
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.console.records.contents import Contents
@@ -37,6 +38,7 @@ pytestmark = pytest.mark.integration
 
 PAGE_TESTS = {
     "first": sample("testing-queues-first"),
+    "delay": sample("testing-queues-delay"),
     "time": sample("testing-queues-time"),
     "fault": sample("testing-queues-fault"),
 }
@@ -228,6 +230,68 @@ def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None
     with worker() as consumer, next(consumer) as job:
         assert (job.value, job.record.offset, job.delivery_count) == (b"failed", 0, 2)
     queue.wait_drained()
+
+
+def test_scheduled_jobs_are_shown_apart_from_the_lag_and_deleted_with_their_topic(klamm: Kit) -> None:
+    queue = klamm.queue("mailers", "mails")
+    for delay in (3600, 86_400):
+        queue.send("job", delay=delay)
+    klamm.time.advance(seconds=1)  # returns when they have left the inbox
+    assert queue.scheduled() == 2
+    for wait in (queue.wait_drained, klamm.topic("mails").wait_for):
+        with pytest.raises(WaitTimeoutError, match=r"2 scheduled.*klamm\.time\.advance"):
+            wait(timeout_s=0)
+    [listed] = json.loads(command(klamm, "klamm queues list --json"))
+    assert (listed["lag"], listed["scheduled"]) == (0, 2) and "2 scheduled" in command(klamm, "klamm queues describe")
+    assert sum(int(line.split()[-1]) for line in metric(klamm, "klamm_scheduled_records")) == 2
+    listing, page, topics = asyncio.run(console_pages(klamm, "/queues", "/queues/mailers", "/topics"))
+    assert ">2</td></tr>" in listing and "2 scheduled" in page and "mails.ladder" not in topics
+    assert "still arrive" in command(klamm, "klamm queues delete mailers")
+    assert "2 scheduled" in command(klamm, "klamm topics delete mails")
+    klamm.wait_until(lambda: "mails" not in command(klamm, "klamm topics list"))
+
+
+def test_a_declared_queue_begins_each_test_without_scheduled_jobs(klamm: Kit, monkeypatch: pytest.MonkeyPatch) -> None:
+    klamm.queue("mails").send("due")
+    klamm.queue("mails").send("old", delay=60)
+    with monkeypatch.context() as patch, Producer() as producer:
+        patch.setattr(klamm._baseline, "empty_topics", {})
+        klamm._declare_topics()
+        klamm.reset()
+        producer.send("mails", b"new", delay=60).get()
+        klamm.time.advance(minutes=1)
+        assert [each.text for each in klamm.topic("mails").records()] == ["new"]
+
+
+def test_a_backup_misses_no_job_that_moves(klamm: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    servers, queue, read = klamm.grpc_bootstrap_servers, klamm.queue("mails"), backup._read
+    for hours in (1, 3, 20, 50, 900):
+        queue.send(str(hours), delay=hours * 3600)
+    asyncio.run(back_up(tmp_path, ["mails"], bootstrap_servers=servers))
+    klamm.time.advance(hours=2)
+    moves = [2, 20]
+
+    def read_after_a_move(*arguments: Any) -> Any:
+        if moves and arguments[2].name == "mails.ladder":
+            klamm.time.advance(hours=moves.pop())
+        return read(*arguments)
+
+    monkeypatch.setattr(backup, "_read", read_after_a_move)
+    copied = asyncio.run(back_up(tmp_path, bootstrap_servers=servers))
+    assert (moves, copied.missed, copied.skipped, copied.renamed) == ([], 0, [], {})
+    assert asyncio.run(restore(tmp_path, bootstrap_servers=servers)).records == 0  # the cluster has them all
+    with Admin() as admin:
+        admin.delete_topics(["mails"])
+    with pytest.raises(KafkaError, match=r"delete mails\.delayed"):
+        asyncio.run(restore(tmp_path, bootstrap_servers=servers))
+    klamm.reset()
+
+    restored = asyncio.run(restore(tmp_path, bootstrap_servers=servers))
+
+    assert (restored.left_out, restored.lack_files, restored.incomplete) == ([], [], [])
+    for hours, expected in ((25, [1, 3, 20]), (1, [1, 3, 20, 50]), (850, [900])):  # the last after the retention
+        klamm.time.advance(hours=hours)
+        assert sorted(int(each.text) for each in klamm.topic("mails").records()) == expected
 
 
 def test_faults_and_time_hit_a_client_of_kafka(klamm: Kit) -> None:
