@@ -10,7 +10,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ..client.structs import ConfigResource, ConfigResourceType, NewTopic
-from ..cluster.delay_topics import target_name
 from ..proto.delays import BINDING
 from ..proto.errors import (
     GroupIdNotFoundError,
@@ -123,12 +122,13 @@ def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
     """Deletes and recreates topics to match the baseline. Returns False if there was nothing to do."""
     admin, kept, empty, topics = client.admin, baseline.kept[-1].topics, baseline.empty_topics, user_topics(client)
     # An inbox and a ladder are bound to the id of their topic, so they are set up again with it.
-    bound = {name for name, topic in empty.items() if BINDING in topic.topic_configs and target_name(name) in empty}
-    bound |= {topic.name for topic in topics if topic.name in kept and topic.delays_for and topic.main_topic in empty}
-    present = [topic for topic in topics if topic.name not in kept - bound]
+    lasting = {name for name, topic in empty.items() if BINDING in topic.topic_configs}
+    lasting |= {topic.name for topic in topics if topic.name in kept and topic.delays_for}
+    bound = {name: main for name in lasting if (main := name.rpartition(".")[0]) in empty}
+    present = [topic for topic in topics if topic.name not in kept - bound.keys()]
     unused = _unused(client, [topic for topic in present if topic.name in empty.keys() - bound], empty)
     doomed = [topic.name for topic in present if topic.name not in unused]
-    missing = [topic for name, topic in empty.items() if name not in unused | bound]
+    missing = [topic for name, topic in empty.items() if name not in unused | bound.keys()]
     if doomed:
         with contextlib.suppress(UnknownTopicOrPartitionError):
             admin.delete_topics(doomed, CHANGE_TIMEOUT_MS)
@@ -139,7 +139,7 @@ def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
             client.await_metadata()
             for topic in missing:
                 ensure_topic(client, topic.name, topic.num_partitions, None, topic.topic_configs)
-    for name in {target_name(name) for name in bound}:
+    for name in set(bound.values()):
         client.await_metadata()
         admin.ensure_delays(name)
     return bool(doomed or missing or bound)
