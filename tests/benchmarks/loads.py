@@ -86,18 +86,18 @@ def _last_numbers(output: str) -> list[float]:
     return [float(word) for word in output.splitlines()[-1].split()]
 
 
-def produce(servers: str, topic: str, count: int, partitions: int, size: int, acks: str) -> float:
+def produce(servers: str, topic: str, count: int, partitions: int, size: int, acks: str, before: int = 0) -> float:
     """Returns the records per second of confluent-kafka. It first sends one more record, which opens its connection.
 
     The producer has librdkafka's defaults, so it is not idempotent and can write a record twice after a timeout. Such
-    duplicates do not count.
+    duplicates do not count. `before` is the number of records that the topic has already.
 
     :raises ClientError: records are missing.
     """
     ((seconds,),) = run_together(
         [program("confluent_client", "produce", servers, topic, count, partitions, size, acks)]
     )
-    check_count(servers, topic, partitions, count + 1, allow_duplicates=True)
+    check_count(servers, topic, partitions, before + count + 1, allow_duplicates=True)
     return count / seconds
 
 

@@ -102,7 +102,8 @@ def _drain(work: Work, count: int, *, workers: int, job_ms: int, topic: str = ""
     """Returns the seconds until all jobs are done, and the processor seconds of the workers."""
     topic = topic or work.topic(1)
     configure_group(work.servers, topic, FROM_THE_START)
-    loads.produce(work.servers, topic, count - 1, 1, RECORD_SIZE, "all")  # it sends one more record to connect
+    [before] = loads.end_offsets(work.servers, topic, [0])
+    loads.produce(work.servers, topic, count - 1, 1, RECORD_SIZE, "all", before)  # it sends one more record to connect
     worker = loads.program("job_worker", work.klamm.sdk_servers, topic, job_ms, python=work.python)
     done, began, ended, processor_s = zip(*loads.run_together([worker] * workers), strict=True)
     if sum(done) != count:
