@@ -3,6 +3,7 @@
 A job that waits in this consumer could have been done by another worker. So the consumer asks for jobs only for callers
 that wait, plus as many as it has just finished within `PACE_WINDOW_MS`, and returns those that nobody begins. While it
 has prefetched jobs, outcomes are sent together with the next request for jobs: a message costs more than a short job.
+For the same reason, accepts wait for each other while jobs arrive in quick succession.
 """
 
 from __future__ import annotations
@@ -109,7 +110,9 @@ class ShareCore:
             delivery.outcome = outcome
             if now_ms - delivery.begun_ms <= PACE_WINDOW_MS and not delivery.job.is_last_attempt:
                 self._finished_ms.append(now_ms - self._paused_ms)
-            by_ms = now_ms + LINGER_MS if self._ready and outcome != pb.RETURN else now_ms
+            is_streaming = delivery.session.credit > 0 and now_ms - self._settled_at_ms < LINGER_MS
+            lingers = outcome != pb.RETURN if self._ready else outcome == pb.ACCEPT and is_streaming
+            by_ms = now_ms + LINGER_MS if lingers else now_ms
             delivery.session.acknowledge(delivery, outcome, reason, now_ms, by_ms)
         self._settled_at_ms = now_ms
         self._timed.pop(delivery, None)

@@ -153,6 +153,23 @@ def test_an_outcome_waits_for_others_only_briefly_and_not_if_somebody_waits_for_
         assert (world.core.changes.done, delivery.error, world.session.is_idle) == ([delivery], None, True)
 
 
+@pytest.mark.parametrize(
+    ("gap_ms", "outcome", "waits"), [(20, ACCEPT, True), (LINGER_MS, ACCEPT, False), (20, RELEASE, False)]
+)
+def test_only_accepts_in_quick_succession_wait_for_each_other(gap_ms: int, outcome: Any, waits: bool) -> None:
+    world = World(concurrency=16)
+    taker = world.ask()
+    assert world.sent(1000) == (16, [])
+    for each in (ACCEPT, outcome):
+        sent_before = world.sent(gap_ms)[1]
+        world.deliver(1)
+        world.settle(world.core.take(taker, world.now_ms), each)
+        taker = world.ask()
+        at_once = world.sent()[1]
+    assert sent_before == [] and at_once == ([] if waits else [(2, outcome)])
+    assert world.sent(LINGER_MS)[1] == ([(2, ACCEPT)] if waits else [])
+
+
 def test_concurrency_bounds_the_jobs_in_work() -> None:
     world = World(concurrency=3)
     deliveries = [world.begin() for _ in range(3)]
