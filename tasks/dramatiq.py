@@ -10,8 +10,7 @@ from typing import Any, NoReturn
 
 import dramatiq
 
-from ..client import Admin, Job, KafkaError, ShareConsumer
-from ..client.consume.positions import EARLIEST, LATEST
+from ..client import Job, KafkaError, ShareConsumer
 from ..proto.delays import SUFFIXES
 from .connection import Connection
 
@@ -70,16 +69,10 @@ class KlammBroker(dramatiq.Broker):
         """Waits until all messages are done, also delayed ones. :raises QueueJoinTimeout: after `timeout` ms"""
         topic, began = self._connection.ensure(queue_name), time.monotonic()
         with self._connection.admin() as admin:
-            waiting = _partitions(admin, [topic + suffix for suffix in SUFFIXES])
             while True:
-                # A job is written to its next place before it leaves the last one. So if no partition has grown, none
-                # has slipped past these looks.
-                ends = _offsets(admin, waiting + _partitions(admin, [topic]), LATEST)
-                if (
-                    _offsets(admin, waiting, EARLIEST).items() <= ends.items()
-                    and all(each.lag == 0 for each in admin.list_share_group_offsets(topic).values())
-                    and _offsets(admin, ends, LATEST) == ends
-                ):
+                before = admin.list_share_group_offsets(topic)
+                is_done = all(each.lag == 0 for each in before.values()) and admin.count_scheduled([topic]) == 0
+                if is_done and admin.list_share_group_offsets(topic) == before:  # a message may have become due
                     return
                 if timeout is not None and time.monotonic() - began > timeout / 1000:
                     raise dramatiq.QueueJoinTimeout(queue_name)  # type: ignore[no-untyped-call]
@@ -89,8 +82,9 @@ class KlammBroker(dramatiq.Broker):
         """Deletes all messages of a queue, also delayed ones and those in its default topic for dead letters."""
         topic = self._connection.ensure(queue_name)
         with self._connection.admin() as admin:
+            found = {each.name: each.partitions for each in admin.describe_topics()}
             for name in (*(topic + suffix for suffix in SUFFIXES), topic, f"dlq.{topic}"):
-                admin.delete_records(dict.fromkeys(_partitions(admin, [name]), LATEST))
+                admin.delete_records({(name, each.partition): -1 for each in found.get(name, ())})
 
     def flush_all(self) -> None:
         """Flushes all declared queues."""
@@ -163,12 +157,3 @@ def _raise(error: KafkaError) -> NoReturn:
     if error.retriable:
         raise dramatiq.ConnectionFailed(error) from error  # type: ignore[no-untyped-call]
     raise error
-
-
-def _partitions(admin: Admin, names: list[str]) -> list[tuple[str, int]]:
-    topics = [each for name in set(names) & set(admin.list_topics()) for each in admin.describe_topics([name])]
-    return [(topic.name, each.partition) for topic in topics for each in topic.partitions]
-
-
-def _offsets(admin: Admin, partitions: Iterable[tuple[str, int]], which: int) -> dict[tuple[str, int], int | None]:
-    return {name: each and each.offset for name, each in admin.list_offsets(dict.fromkeys(partitions, which)).items()}
