@@ -172,6 +172,7 @@ def test_prefetch_limits_a_consumer_and_its_jobs_outlive_it(klamm: Kit, broker: 
     queue.wait_members(0)
 
 
+@pytest.mark.full
 def test_sigterm_finishes_what_has_begun_and_costs_no_attempt(klamm: Kit, broker: KlammBroker, folder: Path) -> None:
     queue = klamm.queue("default")
     send_work(broker, 6)
