@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, NoReturn
 
@@ -19,16 +19,13 @@ class KlammBroker(dramatiq.Broker):
     """Keeps each queue of Dramatiq in a queue of Klamm. It connects on first use.
 
     :param middleware: all middleware. Default: Dramatiq's
-    :param queue_options: keywords for `Admin.ensure_queue`. Its attempts count only crashes of workers
-    :param arguments: `CommonArguments`, and a `prefix` for the names of topics and groups
+    :param arguments: `CommonArguments`, a `prefix` for the names of topics and groups, and `queue_options`, which are
+        keywords for `Admin.ensure_queue`
     """
 
-    def __init__(
-        self, *, middleware: list[Any] | None = None, queue_options: Mapping[str, Any] | None = None, **arguments: Any
-    ) -> None:
+    def __init__(self, *, middleware: list[Any] | None = None, **arguments: Any) -> None:
         super().__init__(middleware)
-        # The jobs of a crashed worker have not failed, so their first pause is short.
-        self._connection = Connection(queue_options={"backoff_ms": 500, **(queue_options or {})}, **arguments)
+        self._connection = Connection(**arguments)
         self._thread = threading.local()
 
     def declare_queue(self, queue_name: str) -> None:
