@@ -220,7 +220,7 @@ def _print_partitions(offsets: Mapping[TopicPartition, ShareOffsets]) -> None:
 
 def _print_problems(queue: str, backlog: queues.Backlog) -> None:
     for problem in backlog.problems:
-        say(f"Dead letters of {queue} cannot be written, so their jobs are kept: {problem}")
+        say(f"Dead letters or retries of {queue} cannot be written, so their jobs are kept: {problem}")
     for warning in retention_warnings(queue, backlog.deleted, is_expiring=backlog.is_expiring):
         say(warning)
     if backlog.unknown:

@@ -122,6 +122,11 @@ def earliest_wall_ms(clock: Clock) -> int:
     return clock.wall_ms() - max(0, ahead_ms or 0)
 
 
+def majority_wall_ms(clock: Clock) -> int:
+    """The time from which to count a delay: the majority's if it is known, otherwise the machine's."""
+    return own_wall_ms(clock) - ((clock.offset_ms or 0) if isinstance(clock, ConfirmedClock) else 0)
+
+
 def clock_doubt(clock: Clock) -> str | None:
     """See `ConfirmedClock.doubt`."""
     return clock.doubt() if isinstance(clock, ConfirmedClock) else None

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from ..proto.delays import BINDING, LADDER_SUFFIX, REQUIRED_SETTINGS, SUFFIXES, setup_advice
 from ..proto.errors import InvalidTopicError
 from ..proto.identifiers import TopicId
-from .image import MetadataImage
+from .image import MetadataImage, TopicImage
 from .topic_config import TopicConfig, is_internal_topic
 
 
@@ -47,6 +47,15 @@ def route_of(image: MetadataImage, name: str) -> Route:
     if image.topic_overrides(ladder).get(BINDING) != str(topic.topic_id):
         raise InvalidTopicError(f"{ladder!r} is missing, or belongs to another topic. {setup_advice(target)}")
     return Route(topic.topic_id, image.topics[ladder].topic_id)
+
+
+def retry_ladder(image: MetadataImage, name: str) -> TopicImage | None:
+    """The ladder for the released jobs of a topic. A compacted one has none: a copy would replace a newer value."""
+    try:
+        route_of(image, name + LADDER_SUFFIX)
+    except InvalidTopicError:
+        return None
+    return None if image.topic_config(name).compacted else image.topics[name + LADDER_SUFFIX]
 
 
 def binding_error(name: str, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:

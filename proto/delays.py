@@ -6,8 +6,10 @@ append it to T when it is due. The name of the header is that of KIP-1277.
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Final
 
+from .errors import KafkaError
 from .records.scan import read_varint
 
 INBOX_SUFFIX: Final = ".delayed"
@@ -39,6 +41,16 @@ _HEADERS_MAX: Final = 20_000
 def setup_advice(topic: str) -> str:
     """The sentence for a user whose topic lacks a working inbox or ladder."""
     return f"Run `klamm queues setup QUEUE --topic {topic}`, or call Admin.ensure_delays({topic!r})"
+
+
+def delay_seconds(delay: float | timedelta | None) -> float:
+    """Checks the argument `delay` of the SDK. :raises KafkaError: it is not valid"""
+    delay_s = delay.total_seconds() if isinstance(delay, timedelta) else delay
+    if not (isinstance(delay_s, int | float) and delay_s >= 0):
+        raise KafkaError(f"delay must be seconds or a timedelta, and not negative; it is {delay!r}")
+    if delay_s > DELAY_MS_MAX / 1000:
+        raise KafkaError(f"a record can be delayed by at most {timedelta(milliseconds=DELAY_MS_MAX).days} days")
+    return delay_s
 
 
 def find_deliver_after(records: bytes, start: int) -> tuple[int, int, bytes]:

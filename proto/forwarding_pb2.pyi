@@ -498,11 +498,13 @@ class ForwardedAcknowledgement(_message.Message):
     OFFSET_FIELD_NUMBER: _builtins.int
     OUTCOME_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    DELAY_MS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     offset: _builtins.int
     outcome: _records_pb2.Outcome.ValueType
     reason: _builtins.str
+    delay_ms: _builtins.int
     def __init__(
         self,
         *,
@@ -511,10 +513,11 @@ class ForwardedAcknowledgement(_message.Message):
         offset: _builtins.int = ...,
         outcome: _records_pb2.Outcome.ValueType = ...,
         reason: _builtins.str = ...,
+        delay_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["offset", b"offset", "outcome", b"outcome", "partition", b"partition", "reason", b"reason", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "offset", b"offset", "outcome", b"outcome", "partition", b"partition", "reason", b"reason", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

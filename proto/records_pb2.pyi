@@ -478,20 +478,24 @@ class Acknowledgement(_message.Message):
     JOB_ID_FIELD_NUMBER: _builtins.int
     OUTCOME_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    DELAY_MS_FIELD_NUMBER: _builtins.int
     job_id: _builtins.int
     outcome: Global___Outcome.ValueType
     reason: _builtins.str
     """for the dead letter, if one comes of it"""
+    delay_ms: _builtins.int
+    """with RELEASE, up to 366 days: it comes back after this time, and this delivery does not count"""
     def __init__(
         self,
         *,
         job_id: _builtins.int = ...,
         outcome: Global___Outcome.ValueType = ...,
         reason: _builtins.str = ...,
+        delay_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["job_id", b"job_id", "outcome", b"outcome", "reason", b"reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "job_id", b"job_id", "outcome", b"outcome", "reason", b"reason"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -22,6 +22,8 @@ from ...proto.records.scan import write_varint
 WAITS_MS: Final = tuple(1_000 * 4**level for level in range(LEVELS))
 STEP_BYTES: Final = 256 * 1024
 """A step ends with the record that reaches this size."""
+RETRY_FLAG: Final = 0x4000
+"""A bit of a batch's attributes that Kafka does not use. All its records are copies of jobs (`retry_copy.py`)."""
 _HASHED_BYTES_MAX: Final = 64 * 1024
 """Hashing a longer key would block the event loop."""
 
@@ -45,11 +47,12 @@ class Step:
         self._level_count = level_count
         self._partition_count = partition_count
         self._keyless_partition = keyless_partition % partition_count
-        self.due: Final[defaultdict[int, list[bytes]]] = defaultdict(list)  # by partition of the topic
-        self.waiting: Final[defaultdict[int, list[bytes]]] = defaultdict(list)  # by level
+        # By partition of the topic or by level, and by the `RETRY_FLAG` of their batches.
+        self.due: Final[defaultdict[tuple[int, int], list[bytes]]] = defaultdict(list)
+        self.waiting: Final[defaultdict[tuple[int, int], list[bytes]]] = defaultdict(list)
         self.size_bytes = 0
 
-    def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int) -> None:
+    def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int, flag: int) -> None:
         """Adds a record that `scan_records` has found. `skipped_ms` is the time that a test has skipped for it."""
         key_at, digits_at, digits = find_deliver_after(records, start)
         body, due_ms = records[key_at:end], max(0, int(digits or 0) - skipped_ms)
@@ -57,28 +60,29 @@ class Step:
             body = records[key_at:digits_at] + b"%0*d" % (len(digits), due_ms) + records[digits_at + len(digits) : end]
         self.size_bytes += end - start
         if due_ms > self._now_ms:
-            self.waiting[level_for(due_ms - self._now_ms, self._level_count)].append(body)
+            self.waiting[level_for(due_ms - self._now_ms, self._level_count), flag].append(body)
         elif key is None:
-            self.due[self._keyless_partition].append(body)
+            self.due[self._keyless_partition, flag].append(body)
         else:
-            self.due[partition_for_key(key[:_HASHED_BYTES_MAX], self._partition_count)].append(body)
+            self.due[partition_for_key(key[:_HASHED_BYTES_MAX], self._partition_count), flag].append(body)
 
 
 def body_of(due_ms: int, key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]]) -> bytes:
     """Encodes a record that is due at this time, whatever its headers have said before."""
     kept = [*(each for each in headers if each[0] != DELIVER_AFTER), (DELIVER_AFTER, b"%d" % due_ms)]
-    encoded = b"".join(_sized(name.encode()) + _sized(content) for name, content in kept)
-    return _sized(key) + _sized(value) + write_varint(len(kept)) + encoded
+    encoded = b"".join(sized(name.encode()) + sized(content) for name, content in kept)
+    return sized(key) + sized(value) + write_varint(len(kept)) + encoded
 
 
-def batch_of(bodies: Sequence[bytes], now_ms: int) -> bytes:
+def batch_of(bodies: Sequence[bytes], now_ms: int, flag: int = 0) -> bytes:
     """An uncompressed batch without a producer, whose records all have this timestamp."""
-    records = b"".join(_sized(b"\0\0" + write_varint(delta) + body) for delta, body in enumerate(bodies))
+    records = b"".join(sized(b"\0\0" + write_varint(delta) + body) for delta, body in enumerate(bodies))
     count = len(bodies)
     return signed_batch(
-        RecordBatchHeader(0, 0, -1, MAGIC_V2, 0, 0, count - 1, now_ms, now_ms, -1, -1, -1, count), records
+        RecordBatchHeader(0, 0, -1, MAGIC_V2, 0, flag, count - 1, now_ms, now_ms, -1, -1, -1, count), records
     )
 
 
-def _sized(data: bytes | None) -> bytes:
+def sized(data: bytes | None) -> bytes:
+    """Encodes a key, a value or a part of a header."""
     return write_varint(-1) if data is None else write_varint(len(data)) + data

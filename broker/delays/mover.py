@@ -33,7 +33,7 @@ from ..peers.forwarder import Forwarder
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..replication.purgatory import WaitingFetch
 from ..replication.replica_manager import ReplicaManager
-from .ladder import STEP_BYTES, Step, batch_of, level_for, wait_left_ms
+from .ladder import RETRY_FLAG, STEP_BYTES, Step, batch_of, level_for, wait_left_ms
 
 logger = logging.getLogger(__name__)
 
@@ -148,7 +148,7 @@ class Mover:
             records = await uncompressed_records(data[position : position + header.size_bytes], header)
             for start, end, delta, key, _ in scan_records(records, header.record_count):
                 if header.base_offset + delta >= first_offset:
-                    step.add(records, start, end, key, skipped_ms)
+                    step.add(records, start, end, key, skipped_ms, header.attributes & RETRY_FLAG)
                 if step.size_bytes >= STEP_BYTES:  # compressed batches may be far larger than a step
                     await self._finish(route, step, header.base_offset + delta + 1, header)
                     if not self.is_wanted or self._host.is_paused():
@@ -167,8 +167,8 @@ class Mover:
     async def _finish(self, route: Route, step: Step, end_offset: int, last: RecordBatchHeader) -> None:
         """Appends the step's records, and deletes them here. `last` is the batch in which they end."""
         self._step_count += bool(step.due)
-        writes = [self._write(route, number, bodies, is_due=True) for number, bodies in step.due.items()]
-        writes += [self._write(route, level, bodies, is_due=False) for level, bodies in step.waiting.items()]
+        writes = [self._write(route, *to, bodies, is_due=True) for to, bodies in step.due.items()]
+        writes += [self._write(route, *to, bodies, is_due=False) for to, bodies in step.waiting.items()]
         for result in await asyncio.gather(*writes, return_exceptions=True):
             if result is not None:
                 raise result
@@ -185,14 +185,14 @@ class Mover:
             else:
                 return
 
-    async def _write(self, route: Route, number: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
+    async def _write(self, route: Route, number: int, flag: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
         """Appends to a partition of the topic, or to a level. It tries for as long as the step makes sense."""
         while True:
             try:
-                return await self._append(route, number, bodies, is_due=is_due)
+                return await self._append(route, number, flag, bodies, is_due=is_due)
             except KafkaError as error:
                 if error.error_code in _REFUSALS and len(bodies) > 1:
-                    await self._write(route, number, bodies[: len(bodies) // 2], is_due=is_due)
+                    await self._write(route, number, flag, bodies[: len(bodies) // 2], is_due=is_due)
                     bodies = bodies[len(bodies) // 2 :]
                 elif error.error_code in _REFUSALS and is_due:
                     self._refusal = f"The topic refuses some that are due, and they are tried again: {error}"
@@ -203,13 +203,13 @@ class Mover:
                         route, f"Writing to the {'topic' if is_due else 'ladder'} has failed: {error}"
                     )
 
-    async def _append(self, route: Route, number: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
+    async def _append(self, route: Route, number: int, flag: int, bodies: Sequence[bytes], *, is_due: bool) -> None:
         image = self._host.image()
         topic = image.topic_by_id(route.target if is_due else route.ladder)
         if topic is None:
             raise KafkaError("it was deleted")
         number = _working_partition(image, topic, number) if is_due else min(number, len(topic.partitions) - 1)
-        batch = batch_of(bodies, earliest_wall_ms(self._clock))
+        batch = batch_of(bodies, earliest_wall_ms(self._clock), flag)
         bytes_max = image.topic_config(target_name(self.topic)).batch_bytes_max
         if len(batch) > bytes_max and len(bodies) > 1:
             raise MessageSizeTooLargeError

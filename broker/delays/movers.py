@@ -4,29 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from ...cluster.clock import Clock
-from ...cluster.delay_topics import route_of, target_of
+from ...cluster.delay_topics import target_of
 from ...cluster.image import MetadataImage
-from ...proto.delays import LADDER_SUFFIX
 from ...proto.errors import ErrorCode, LeaderNotAvailableError, error_for
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import TopicId, TopicIdPartition, TopicPartition
 from ...transport.cancellation import end_tasks
-from ..peers.appends import compressed_to_fit
 from ..peers.forwarder import Forwarder
 from ..replication.record_deletion import RecordDeletion
 from ..replication.replica_manager import ReplicaManager
-from .ladder import batch_of, body_of, level_for
 from .mover import HAND_OVER_MS, Mover, MoverHost
 
 logger = logging.getLogger(__name__)
-
-DelayedRecord = tuple[int, bytes | None, bytes | None, Iterable[tuple[str, bytes | None]]]
-"""When it is due, in ms since 1970, and its key, value and headers."""
 
 _WAIT_MS: Final = 5_000
 """How long a deletion waits for the followers, and a planned stop for the steps."""
@@ -95,22 +88,6 @@ class Movers(MoverHost):
         if finishes_steps and self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=_WAIT_MS * self.partitions.timeout_factor / 1000)
         await end_tasks(*self._tasks.values())
-
-    async def schedule(self, topic: str, records: Iterable[DelayedRecord], timeout_ms: int) -> None:
-        """Appends records to the ladder of a topic, in one batch for each level. Returns when all are committed.
-
-        :raises InvalidTopicError: the topic has no working ladder, and nothing was written.
-        :raises KafkaError: see `Forwarder.append`. Some of the records may have been written.
-        """
-        image, now_ms = self.image(), self.clock.wall_ms()
-        ladder = route_of(image, topic + LADDER_SUFFIX).ladder
-        level_count = len(image.topics[topic + LADDER_SUFFIX].partitions)
-        levels = defaultdict(list)
-        for record in records:
-            levels[level_for(record[0] - now_ms, level_count)].append(body_of(*record))
-        for level, bodies in levels.items():
-            batch = await compressed_to_fit(batch_of(bodies, now_ms), image.topic_config(topic).batch_bytes_max)
-            await self.forwarder.append(TopicIdPartition(ladder, level), batch, timeout_ms)
 
     async def _delete_moved(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
         """Ends a step of this leader or of an earlier one."""

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple
 
 from ...proto import records_pb2
+from ...proto.delays import DELAY_MS_MAX, setup_advice
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedRequest
 from ...proto.records_pb2 import Acknowledgement, AcknowledgementResult, Job
@@ -90,6 +91,8 @@ class HeldJobs:
             held = self._held.get(each.job_id)
             if each.outcome not in _OUTCOMES:
                 self._report(each, ErrorCode.INVALID_REQUEST, "the acknowledgement has no outcome, such as ACCEPT")
+            elif not 0 <= each.delay_ms <= (DELAY_MS_MAX if each.outcome == records_pb2.RELEASE else 0):
+                self._report(each, ErrorCode.INVALID_REQUEST, "only RELEASE takes delay_ms, from 0 to 366 days")
             elif held is None:
                 self._report(each, ErrorCode.INVALID_RECORD_STATE, _NOT_HELD)
             else:
@@ -106,24 +109,33 @@ class HeldJobs:
                 offset=offset,
                 outcome=each.outcome,
                 reason=each.reason[:REASON_LENGTH_MAX],
+                delay_ms=each.delay_ms,
             )
         try:
             with self._timed():
                 errors = [ErrorCode.of(code) for code in await source.acknowledge(request)]
         except KafkaError as failure:
             errors = [failure.error_code] * len(entries)
-        for (each, _), error in zip(entries, errors, strict=True):
+        for (each, place), error in zip(entries, errors, strict=True):
             if each.outcome != records_pb2.RENEW or error in _LOCKS_ARE_GONE:
                 self._forget(each.job_id)  # not earlier, because a new session must keep its lock
             if error in _LOCKS_ARE_GONE:
                 self._report(each, ErrorCode.INVALID_RECORD_STATE, "the job's lock has ended with its leader")
             else:
-                self._report(each, error, error.message)
+                self._report(each, error, _message_of(error, place.topic))
 
     def _report(self, asked: Acknowledgement, error: ErrorCode, message: str) -> None:
         self._outbox.add_result(
             AcknowledgementResult(job_id=asked.job_id, outcome=asked.outcome, error_code=error, error_message=message)
         )
+
+
+def _message_of(error: ErrorCode, topic: str) -> str:
+    if error is ErrorCode.INVALID_TOPIC_EXCEPTION:
+        return f"the delay is refused: {topic!r} is compacted, or is not set up for delays. {setup_advice(topic)}"
+    if error is ErrorCode.INVALID_RECORD:
+        return "the job is too large to copy, or was delayed too often, so a change of leader would end its delay"
+    return error.message
 
 
 def _record_of(job: Job) -> _Place:

@@ -189,17 +189,19 @@ class _Lease:
             None if name and self.member.has_passed(name, it.offset) else name
             for name, it in zip(names, asked, strict=True)
         ]
-        singles = [Acknowledgement(it.offset, it.offset, AcknowledgeType(it.outcome), it.reason) for it in asked]
+        singles = [
+            Acknowledgement(it.offset, it.offset, AcknowledgeType(it.outcome), it.reason, it.delay_ms) for it in asked
+        ]
         grouped = defaultdict(list)
         for name, each in zip(names, singles, strict=True):
-            if name is not None:
+            if name is not None and not each.delay_ms:  # a delay may fail alone, so it is sent alone
                 grouped[name].append(each)
         found = await self.member.acknowledge({name: sorted(each, key=_offset) for name, each in grouped.items()})
-        errors = [ErrorCode.INVALID_RECORD_STATE if name is None else found[name] for name in names]
+        errors = [found.get(name, ErrorCode.NONE) if name else ErrorCode.INVALID_RECORD_STATE for name in names]
         again = {
             place: self.member.acknowledge({name: [singles[place]]})
             for place, name in enumerate(names)
-            if name is not None and len(grouped[name]) > 1 and errors[place] in _REFUSALS
+            if name and (singles[place].delay_ms or (len(grouped[name]) > 1 and errors[place] in _REFUSALS))
         }
         for place, outcome in zip(again, await asyncio.gather(*again.values()) if again else (), strict=True):
             (errors[place],) = outcome.values()

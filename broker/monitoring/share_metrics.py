@@ -125,7 +125,7 @@ class QueueMetrics:
         yield Family(
             "klamm_share_group_dead_letters_blocked",
             Kind.GAUGE,
-            "1 while the dead letters of the share group cannot be written. `klamm queues describe` says why.",
+            "1 while the group's dead letters or retries cannot be written. `klamm queues describe` says why.",
             samples(lambda progress: int(bool(progress.problem))),
         )
         yield counter(

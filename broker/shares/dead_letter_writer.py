@@ -24,20 +24,19 @@ from ...cluster.topic_config import DEAD_LETTER_ENABLE, TopicConfig
 from ...proto.command_pb2 import Command, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import (
     ErrorCode,
-    InvalidRecordError,
     KafkaError,
     MessageSizeTooLargeError,
-    OffsetNotAvailableError,
     RecordListTooLargeError,
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicIdPartition
 from ...proto.records.codec import build_batch, new_builder
-from ...proto.records_pb2 import ReadRequest, Record
+from ...proto.records_pb2 import Record
 from ..peers.appends import compressed_to_fit
 from ..security.identity import ClientIdentity
 from .dead_letters import DeadLetter, Origin, dead_letter
 from .share_partition import SharePartition
+from .share_reader import read_copies
 
 if TYPE_CHECKING:
     from ...cluster.clock import Clock
@@ -53,9 +52,7 @@ logger = logging.getLogger(__name__)
 RETRY_SECONDS: Final = 1.0
 _TIMEOUT_MS: Final = 5_000
 _BATCH_BYTES: Final = 128 * 1024
-"""Also the size of a read. A larger record is read and written alone."""
-_READ_RECORDS_MAX: Final = 500
-_DELETED: Final = "the record was deleted before its dead letter was written"
+"""A larger record is written alone."""
 _NOT_READABLE: Final = "a user who has set up the group's dead letters may not read the record's topic"
 
 
@@ -184,25 +181,12 @@ class DeadLetterWriter:
                     continue
                 if wants_copies and offset not in copies:
                     may_copy = all(self._may(author, Operation.READ, self._origin.topic) for author in authors)
-                    copies = await self._read(offset, last_offset) if may_copy else {offset: _NOT_READABLE}
+                    copies = (
+                        await read_copies(self._forwarder, self._partition, offset, last_offset, self._timeout_ms)
+                        if may_copy
+                        else {offset: _NOT_READABLE}
+                    )
                 yield dead_letter(self._origin, offset, delivery_count, reason, copies.get(offset, ""))
-
-    async def _read(self, offset: int, last_offset: int) -> dict[int, Record | str]:
-        """The records from this offset on, at least that one; for each that is missing, the reason."""
-        if offset < self._partition.log.log_start_offset:
-            return {offset: _DELETED}
-        count = min(last_offset - offset + 1, _READ_RECORDS_MAX)
-        request = ReadRequest(
-            topic=self._origin.topic, partition=self._origin.partition, offset=offset, max_records=count
-        )
-        try:
-            read = await self._forwarder.read(request, _BATCH_BYTES, self._timeout_ms)
-        except InvalidRecordError as error:
-            return {offset: str(error)}
-        if read.next_offset <= offset:
-            raise OffsetNotAvailableError(f"offset {offset} of {self._partition} cannot be read yet")
-        copies: dict[int, Record | str] = dict.fromkeys(range(offset, min(read.next_offset, offset + count)), _DELETED)
-        return copies | {record.offset: record for record in read.records}
 
     # --- batches ---------------------------------------------------------------------------------------------
 

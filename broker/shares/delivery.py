@@ -27,6 +27,7 @@ class Acknowledgement(NamedTuple):
     last_offset: int
     type: AcknowledgeType
     reason: str = ""  # for the dead letter, if there is one; Kafka's protocol has none
+    delay_ms: int = 0  # RELEASE: if not 0, the pause instead of the back-off; then the delivery does not count
 
 
 class AcquiredRange(NamedTuple):
@@ -65,6 +66,6 @@ class Progress(NamedTuple):
     delayed: int  # in the pause before their next attempt
     archiving: int  # their dead letters are not written yet
     attempts: tuple[int, ...] = ()  # at index n: how many that are not final have been delivered n + 1 times; up to 100
-    problem: str = ""  # why dead letters cannot be written
+    problem: str = ""  # why dead letters, or copies for the ladder, cannot be written
     deleted: int = 0  # deleted from the log before they were final, since the group began or was reset
     is_expiring: bool = False  # the oldest one that is not final has reached half of the topic's retention.ms

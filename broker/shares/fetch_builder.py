@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode
 from ...proto.records.batch import Buffer
+from ..delays.ladder import RETRY_FLAG
+from ..delays.retry_copy import attempts_in
 from .delivery import AcquiredRange, Acquisition, FetchLimits
-from .share_partition import Demand
+from .share_partition import Demand, LogSlice, SharePartition
+from .share_reader import Read
 
 if TYPE_CHECKING:
     from .led_partition import LedPartition
@@ -61,7 +65,7 @@ class ShareFetchBuilder:
                 if read is None and self.size_bytes:
                     self._left_bytes = 0  # or each further partition would read a batch that does not fit
                 break
-            if acquired := core.acquire(demand, read.offsets, self._now_ms):
+            if acquired := core.acquire(demand, _with_copies(core, read, led.group_id), self._now_ms):
                 _extend(ranges, acquired)
                 batches += self._count(led.reader.batches_for(read, acquired))
                 self._demand = core.remaining(demand, acquired)
@@ -77,6 +81,16 @@ class ShareFetchBuilder:
         self.size_bytes += size_bytes
         self._left_bytes -= size_bytes
         return batches
+
+
+def _with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
+    """Tells the state of the copies from the ladder. The result ends before those for which it has no room."""
+    for index, (header, batch) in enumerate(read.batches):
+        if header.attributes & RETRY_FLAG:
+            attempts = partial(attempts_in, batch, header, group_id)
+            if not core.adopt(header.base_offset, header.last_offset, attempts):
+                return LogSlice(read.offsets.start_offset, header.base_offset, read.offsets.batches[:index])
+    return read.offsets
 
 
 def _extend(ranges: list[AcquiredRange], acquired: Sequence[AcquiredRange]) -> None:

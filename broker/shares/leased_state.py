@@ -36,6 +36,8 @@ _LEASE_ROUND_TRIPS: Final = 4
 """A lease lasts for this many confirmations. It changes when it is off by a factor of two."""
 STORED_TIMEOUT_MS: Final = 8_000
 """How long an acknowledgement waits for its write. Some clients time out after 10 s."""
+UNDECIDED: Final = 2**60
+"""A sequence that no write reaches."""
 _RETRY_MS_MIN: Final = 20
 _RETRY_MS_MAX: Final = 1_000
 _UNKNOWN: Final = ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -73,7 +75,7 @@ class LeasedState:
         self._wanted_lease_ms = LEASE_MS  # that of the next write
         self._write_began_ms = 0
         self._pause_ms = 0
-        self._unstored: list[tuple[int, int, asyncio.Future[ErrorCode]]] = []  # sequence and deadline, ascending
+        self._unstored: dict[asyncio.Future[ErrorCode], tuple[int, int]] = {}  # sequence and ascending deadline
         self.rules = DeliveryRules()
         self.core: SharePartition | None = None
         self.error = ErrorCode.NONE  # for members: why the coordinator refuses to load it
@@ -166,7 +168,7 @@ class LeasedState:
     def drop(self, error: ErrorCode) -> None:
         """Forgets the state with its locks. Acknowledgements that wait for a write fail with this error."""
         self.core, self._is_in_doubt = None, True
-        self._answer(len(self._unstored), error)
+        self._answer(list(self._unstored), error)
 
     def close(self, error: ErrorCode) -> None:
         """Like `drop`, but permanent."""
@@ -200,7 +202,7 @@ class LeasedState:
             self._lease_ms = min(write.snapshot.lease_ms, self._wanted_lease_ms)
             self._lease_end_ms = max(self._lease_end_ms, self._write_began_ms + self._lease_ms)
             self._note_round_trip(self._clock.monotonic_ms() - self._write_began_ms)
-            self._answer(sum(sequence <= write.sequence for sequence, _, _ in self._unstored), error)
+            self._answer([each for each, (sequence, _) in self._unstored.items() if sequence <= write.sequence], error)
         elif error is ErrorCode.FENCED_LEADER_EPOCH:
             self.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         elif error is not _UNKNOWN:
@@ -210,21 +212,29 @@ class LeasedState:
     def until_stored(self, sequence: int, deadline_ms: int) -> asyncio.Future[ErrorCode]:
         """Done when the change with this sequence is stored, or has failed. REQUEST_TIMED_OUT: that is unknown."""
         future: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
-        self._unstored.append((sequence, deadline_ms, future))
+        self._unstored[future] = sequence, deadline_ms
         return future
+
+    def decide(self, future: asyncio.Future[ErrorCode], error: ErrorCode) -> None:
+        """A wait for the sequence `UNDECIDED` ends with this error, or else when all changes so far are stored."""
+        if self.core is not None and future in self._unstored:
+            self._unstored[future] = self.core.sequence, self._unstored[future][1]
+            if error or self.core.sequence == self.core.stored_sequence:
+                self._answer([future], error)
 
     @property
     def next_timeout_ms(self) -> int | None:
-        return self._unstored[0][1] if self._unstored else None
+        return next(iter(self._unstored.values()))[1] if self._unstored else None
 
     def time_out(self, now_ms: int) -> None:
-        self._answer(sum(deadline_ms <= now_ms for _, deadline_ms, _ in self._unstored), ErrorCode.REQUEST_TIMED_OUT)
+        late = [each for each, (_, deadline_ms) in self._unstored.items() if deadline_ms <= now_ms]
+        self._answer(late, ErrorCode.REQUEST_TIMED_OUT)
 
-    def _answer(self, count: int, error: ErrorCode) -> None:
-        for _, _, future in self._unstored[:count]:
+    def _answer(self, futures: list[asyncio.Future[ErrorCode]], error: ErrorCode) -> None:
+        for future in futures:
+            del self._unstored[future]
             if not future.done():
                 future.set_result(error)
-        del self._unstored[:count]
 
 
 def end_of_known_records(partition: Partition, snapshot: Snapshot) -> int:

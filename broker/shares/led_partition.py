@@ -11,12 +11,14 @@ from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 from zlib import crc32
 
+from ...cluster.delay_topics import retry_ladder
 from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from ..replication.purgatory import WaitingFetch
 from .delivery import Acknowledgement, AcknowledgeType
-from .leased_state import STORED_TIMEOUT_MS, LeasedState
+from .leased_state import STORED_TIMEOUT_MS, UNDECIDED, LeasedState
+from .postponer import Postponer
 from .share_partition import DeliveryRules, Demand
 from .share_reader import ShareReader
 from .stored_state import StateWrite
@@ -62,7 +64,7 @@ class LedPartition:
         unregister: Callable[[LedPartition], None],
         on_problem: Callable[[Partition], None],
     ) -> None:
-        """`unregister` is called on close, and `on_problem` when `dead_letter_problem` has changed."""
+        """`unregister` is called on close, and `on_problem` when a problem with dead letters or retries has changed."""
         self._context = context
         self._unregister = unregister
         self._on_problem = on_problem
@@ -89,25 +91,29 @@ class LedPartition:
         self.reader: Final = ShareReader(context.replicas.reader, partition, context.cut_batches)
         self.members: Final[dict[AttachedMember, None]] = {}
         self.waiting: Final[dict[AttachedMember, None]] = {}  # the one that has waited longest is first
+        self.postponer: Final = Postponer(context, group_id, partition, self.state, self.changed, on_problem)
         self.is_closed = False
         self._configure(context.settings(group_id))
 
     def _configure(self, settings: GroupSettings) -> None:
-        self.settings = settings
-        self.state.rules = rules_of(settings)._replace(jitter_seed=crc32(f"{self.group_id} {self._leader}".encode()))
+        image, seed = self._context.image(), crc32(f"{self.group_id} {self._leader}".encode())
+        self.settings, self._configs = settings, image.configs
+        has_ladder = retry_ladder(image, self.partition.topic) is not None
+        self.state.rules = rules_of(settings)._replace(jitter_seed=seed, has_ladder=has_ladder)
         self.reader.is_committed_only = settings.share_isolation_level == "read_committed"
         if self.state.core is not None:
             self.state.core.configure(self.state.rules)
 
     def refresh(self) -> bool:
-        """Follows the leadership and the group's settings. False if this has ended."""
+        """Follows the leadership and the settings of the group and the topic. False if this has ended."""
         leader = self.partition.leader
         if leader is not self._leader and not self.is_closed:
             if leader is not None and leader.leader_epoch == self._leader.leader_epoch + 1:
                 self._leader = leader  # nobody has led in between, so the locks hold
             else:
                 self.close()
-        if not self.is_closed and (settings := self._context.settings(self.group_id)) is not self.settings:
+        settings, configs = self._context.settings(self.group_id), self._context.image().configs
+        if not self.is_closed and (settings is not self.settings or configs is not self._configs):
             self._configure(settings)
             self._end_log_watch()
             self.changed()
@@ -122,7 +128,7 @@ class LedPartition:
         self._end_log_watch()
         if self._dead_letters is not None:
             self._dead_letters[1].cancel()
-        for handle in (self._timer, self._settling):
+        for handle in (self._timer, self._settling, self.postponer.task):
             if handle is not None:
                 handle.cancel()
         for member in self.waiting:
@@ -171,12 +177,20 @@ class LedPartition:
             return ErrorCode.INVALID_RECORD_STATE
         if error := core.acknowledge(member_id, acknowledgements, now_ms):
             return error
-        for first_offset, last_offset, kind, _ in acknowledgements:
+        for first_offset, last_offset, kind, _, _ in acknowledgements:
             self._context.acknowledged[kind] += last_offset - first_offset + 1
         self.changed()
+        deadline_ms = now_ms + int(STORED_TIMEOUT_MS * self._context.timeout_factor)
+        delayed = [it for each in acknowledgements if each.delay_ms for it in range(each[0], each[1] + 1)]
+        if delayed and not core.rules.has_ladder:
+            return ErrorCode.INVALID_TOPIC_EXCEPTION
+        releases = core.postponed and any(each.type is AcknowledgeType.RELEASE for each in acknowledgements)
+        if releases and (delayed or not self.postponer.problem):  # a back-off does without a ladder that is down
+            self.postponer.waiting.append((future := self.state.until_stored(UNDECIDED, deadline_ms), delayed))
+            return future
         if core.sequence == core.stored_sequence:
             return ErrorCode.NONE
-        return self.state.until_stored(core.sequence, now_ms + int(STORED_TIMEOUT_MS * self._context.timeout_factor))
+        return self.state.until_stored(core.sequence, deadline_ms)
 
     def acknowledge_held(self, member_id: str, kind: AcknowledgeType, kept: Collection[int] = ()) -> None:
         """Renews or returns all records of the member on its behalf, except those at the offsets `kept`."""
@@ -270,6 +284,7 @@ class LedPartition:
         self._serve()
         self._write()
         self._write_dead_letters()
+        self.postponer.start()
         core = self.state.core
         if not self.members and not self.state.is_asking and (core is None or core.is_idle(now_ms)):
             self.close()

@@ -93,7 +93,7 @@ class SharePartitionManager:
         progress = core.progress(end_offset, self.context.clock.monotonic_ms())
         if led is None or led.state.core is None:
             return progress._replace(problem=_NOT_LOADED if progress.archiving else "")
-        return progress._replace(problem=led.dead_letter_problem)
+        return progress._replace(problem=led.dead_letter_problem or led.postponer.problem)
 
     def fence(self, group_id: str, partition: TopicIdPartition, state_epoch: int) -> None:
         """Forgets the state in memory if it has this epoch, which a reset or a deletion has ended."""
@@ -153,7 +153,7 @@ class SharePartitionManager:
             self._has_warned = True
             return ErrorCode.UNKNOWN_SERVER_ERROR
         led = self._led[group_id, name] = LedPartition(
-            self.context, group_id, found[0], found[1], self._partition_closed, self._report_dead_letter_problems
+            self.context, group_id, found[0], found[1], self._partition_closed, self._report_problems
         )
         return led
 
@@ -164,14 +164,17 @@ class SharePartitionManager:
         del self._members[member.group_id, member.member_id]
         self.sessions.release(member)
 
-    def _report_dead_letter_problems(self, partition: Partition) -> None:
+    def _report_problems(self, partition: Partition) -> None:
         """A partition has only one problem of each kind, so one report covers all groups that read it."""
-        problems, kind = self.context.replicas.partitions.problems, ProblemKind.DEAD_LETTERS_WAIT
-        name = partition.topic_id_partition
-        stuck = [led for led in self._led.values() if led.name == name and led.dead_letter_problem]
-        if not stuck:
-            problems.clear(partition.topic, name.partition, kind)
-            return
-        others = f" (and of {len(stuck) - 1} more)" if len(stuck) > 1 else ""
-        who = f"The dead letters of the share group {stuck[0].group_id[:100]!r}{others}"
-        problems.report(partition.topic, name.partition, kind, f"{who} wait. {stuck[0].dead_letter_problem}.")
+        problems, name = self.context.replicas.partitions.problems, partition.topic_id_partition
+        here = [led for led in self._led.values() if led.name == name]
+        for kind, what, reasons in (
+            (ProblemKind.DEAD_LETTERS_WAIT, "dead letters", {it.group_id: it.dead_letter_problem for it in here}),
+            (ProblemKind.DELAYED_RECORDS_WAIT, "released jobs", {it.group_id: it.postponer.problem for it in here}),
+        ):
+            if stuck := [group_id for group_id, reason in reasons.items() if reason]:
+                others = f" (and of {len(stuck) - 1} more)" if len(stuck) > 1 else ""
+                who = f"The {what} of the share group {stuck[0][:100]!r}{others}"
+                problems.report(partition.topic, name.partition, kind, f"{who} wait. {reasons[stuck[0]]}.")
+            else:
+                problems.clear(partition.topic, name.partition, kind)

@@ -29,6 +29,7 @@ class Status(NamedTuple):
     sequence: int = 0  # the write that must be stored before anything follows from this state
     reason: str = ""  # ARCHIVING: the reason that the member gave
     weight: float = 0.0  # the part of a response that each of them fills; 0 or a power of two, so that sums are exact
+    is_postponed: bool = False  # AVAILABLE: they are being copied to the ladder, and are not delivered meanwhile
 
 
 UNDELIVERED: Final = Status(RecordState.AVAILABLE)
@@ -60,6 +61,7 @@ class RecordRuns:
         self._archiving: list[Run] = []
         self._awake: tuple[list[Run], list[Run]] = [], []  # available and due by `_woken_ms`: without weight, and with
         self._paused: list[Run] = []  # the other available ones, by the ends of their pauses
+        self.postponed: list[Run] = []  # in neither of those
         self._woken_ms = 0
         for first_offset, last_offset, state, delivery_count in snapshot.ranges:
             is_final = state in (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
@@ -164,6 +166,8 @@ class RecordRuns:
 
     def _listing(self, status: Status) -> tuple[list[Run], Callable[[Run], Any]] | None:
         """The second list that has the runs with this status, and its order."""
+        if status.is_postponed:
+            return self.postponed, _BY_OFFSET
         if status.state is RecordState.AVAILABLE:
             is_paused = status.due_ms > self._woken_ms
             return (self._paused, _BY_TIME) if is_paused else (self._awake[status.weight > 0], _BY_OFFSET)

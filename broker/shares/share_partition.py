@@ -3,6 +3,7 @@
 | from      | to        | when                                                                           |
 | AVAILABLE | ACQUIRED  | a member takes it; its delivery count rises                                    |
 | AVAILABLE | final     | the log has no record for the group there                                      |
+| AVAILABLE | final     | it was released with a pause, and its copy is in the ladder                    |
 | ACQUIRED  | final     | accepted, or a gap                                                             |
 | ACQUIRED  | AVAILABLE | released, its lock has ended or its member has gone; returned: the count falls |
 | ACQUIRED  | ARCHIVING | rejected, or as above at the last attempt; final if there are no dead letters  |
@@ -18,7 +19,7 @@ lets waiting members try again.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -36,6 +37,8 @@ UNFINISHED_MAX: Final = 10_000
 """No new record is delivered while this many are acquired, wait for another attempt or wait for their dead letters. It
 bounds the memory and the snapshot: at most one run for each of them, and one between two.
 """
+LADDER_PAUSE_MS_MIN: Final = 1_000
+"""Shorter pauses are spent in memory. They outlast a change of leader too, because the new one waits for a lease."""
 REASON_LENGTH_MAX: Final = 1_000
 REJECTED: Final = "Offset rejected by client."
 EXHAUSTED: Final = "Offset delivery count exceeded the threshold."
@@ -56,6 +59,7 @@ class DeliveryRules(NamedTuple):
     retry_backoff_max_ms: int = 0
     has_dead_letters: bool = False
     jitter_seed: int | None = None  # None: pauses have their full length
+    has_ladder: bool = False
 
 
 def backoff_ms(rules: DeliveryRules, offset: int, attempt: int) -> int:
@@ -116,6 +120,11 @@ class SharePartition:
         """Every record below it is final, though this may not be stored yet."""
         return self._records.start_offset
 
+    @property
+    def postponed(self) -> Sequence[Run]:
+        """The released records that must be copied to the ladder. Each is listed until `end_postponing`."""
+        return self._records.postponed
+
     def configure(self, rules: DeliveryRules) -> None:
         """Follows changed settings. Running locks and pauses keep their length."""
         limit, old_limit, self.rules = rules.delivery_count_limit, self.rules.delivery_count_limit, rules
@@ -166,6 +175,28 @@ class SharePartition:
         self._wake_at(due_ms)
         return ranges
 
+    def adopt(self, first_offset: int, last_offset: int, read: Callable[[], Sequence[tuple[int, int | None]]]) -> bool:
+        """Takes up a batch of copies from the ladder, unless it is known. False if it must wait, for lack of room.
+
+        `read` returns their offsets, each with the attempts so far, or with None if it is for another group.
+        """
+        known_offset, limit = self._records.end_offset, self.rules.delivery_count_limit
+        if last_offset < known_offset:
+            return True
+        if first_offset >= known_offset + self._room():
+            return False
+        self._records.set(max(first_offset, known_offset), last_offset, UNDELIVERED)
+        for offset, attempts in read():
+            count = min(attempts or 0, limit - 1)  # the limit may have been lowered since
+            if offset >= max(known_offset, self.start_offset) and (count or attempts is None):
+                status = Status(_AVAILABLE, count, weight=weight_of(count, limit)) if count else FINAL
+                self._change(Run(offset, offset, UNDELIVERED), status)
+        return True
+
+    def _room(self) -> int:
+        counts = self._records.counts
+        return UNFINISHED_MAX - counts[_AVAILABLE] - counts[_ACQUIRED] - counts[_ARCHIVING]
+
     def remaining(self, demand: Demand, acquired: Sequence[AcquiredRange]) -> Demand:
         """The demand once these records, which were just acquired, are in the response."""
         runs = [run for first, last, _ in acquired for run in self._records.between(first, last)]
@@ -208,8 +239,7 @@ class SharePartition:
 
     def _ready(self, is_weighted: bool, offset: int, end_offset: int, now_ms: int) -> Iterator[Run]:
         """The records of one kind that may be delivered now, in these offsets."""
-        records, counts = self._records, self._records.counts
-        room = UNFINISHED_MAX - counts[_AVAILABLE] - counts[_ACQUIRED] - counts[_ARCHIVING]
+        records, room = self._records, self._room()
         new = () if is_weighted else (Run(records.end_offset, records.end_offset + room - 1, UNDELIVERED),)
         for first, last, status in chain(records.awake(now_ms, is_weighted, offset), new):
             if max(first, offset) > min(last, end_offset - 1):
@@ -258,9 +288,9 @@ class SharePartition:
         for acknowledgement in acknowledgements:
             if (error := self._check(member_id, acknowledgement)) is not ErrorCode.NONE:
                 return error
-        for first_offset, last_offset, kind, reason in (*renewals, *decisions):
+        for first_offset, last_offset, kind, reason, delay_ms in (*renewals, *decisions):
             for run in self._records.between(first_offset, last_offset):
-                self._apply(run, kind, reason, now_ms)
+                self._apply(run, kind, reason, delay_ms, now_ms)
         return ErrorCode.NONE
 
     def release(self, member_id: str, now_ms: int, crashed_with: int = 0) -> None:
@@ -308,7 +338,7 @@ class SharePartition:
                 return ErrorCode.INVALID_RECORD_STATE
         return ErrorCode.NONE
 
-    def _apply(self, run: Run, kind: AcknowledgeType, reason: str, now_ms: int) -> None:
+    def _apply(self, run: Run, kind: AcknowledgeType, reason: str, delay_ms: int, now_ms: int) -> None:
         status = run.status
         if kind is AcknowledgeType.RENEW:
             due_ms = now_ms + self.rules.lock_duration_ms
@@ -316,6 +346,11 @@ class SharePartition:
             self._wake_at(due_ms)
         elif kind is AcknowledgeType.RETURN:
             self._take_back(run)
+        elif kind is AcknowledgeType.RELEASE and delay_ms:
+            # Without a ladder the delay is refused. A short pause keeps a worker that ignores that from spinning.
+            pause_ms = delay_ms if self.rules.has_ladder else min(delay_ms, LADDER_PAUSE_MS_MIN)
+            self._take_back(run, now_ms + pause_ms, self._needs_ladder(pause_ms))
+            self._wake_at(now_ms + pause_ms)
         elif kind is AcknowledgeType.RELEASE:
             self._fail(run, reason, now_ms)
         elif kind is AcknowledgeType.REJECT:
@@ -323,14 +358,17 @@ class SharePartition:
         else:
             self._change(run, FINAL)
 
-    def _take_back(self, run: Run) -> None:
+    def _needs_ladder(self, pause_ms: int) -> bool:
+        return self.rules.has_ladder and pause_ms >= LADDER_PAUSE_MS_MIN
+
+    def _take_back(self, run: Run, due_ms: int = 0, is_postponed: bool = False) -> None:
         """The snapshot never counted this delivery, so nothing needs to be stored."""
         if run.status.delivery_count > self.rules.delivery_count_limit:  # the limit was lowered during the delivery
             self._archive(run._replace(status=Status(_AVAILABLE, run.status.delivery_count - 1)), "")
             return
         count = run.status.delivery_count - 1
         weight = max(run.status.weight, weight_of(count, self.rules.delivery_count_limit))
-        status = Status(_AVAILABLE, count, is_suspect=run.status.is_suspect, weight=weight)
+        status = Status(_AVAILABLE, count, "", due_ms, run.status.is_suspect, weight=weight, is_postponed=is_postponed)
         self._records.set(run.first_offset, run.last_offset, status)
         self._skip_deleted(run)
 
@@ -343,7 +381,8 @@ class SharePartition:
         pause_ms = 0 if is_first_crash else backoff_ms(rules, run.first_offset, count)
         weight = max(weight_of(count, rules.delivery_count_limit), weight_after_crash(run.status.weight, crashed_with))
         status = Status(_AVAILABLE, count, "", now_ms + pause_ms, crashed_with > 0, self.sequence + 1, weight=weight)
-        self._change(run, status)
+        # A suspect stays, because its copy would have no weight.
+        self._change(run, status._replace(is_postponed=not crashed_with and self._needs_ladder(pause_ms)))
         self._skip_deleted(run)
         if pause_ms:
             self._wake_at(now_ms + pause_ms)
@@ -422,6 +461,15 @@ class SharePartition:
         for run in self._records.between(first_offset, last_offset):
             if run.status.state is _ARCHIVING:
                 self._change(run, FINAL)
+
+    def end_postponing(self, first_offset: int, last_offset: int, *, is_copied: bool) -> None:
+        """These records become final if the ladder has their copies. Otherwise they spend their pauses here."""
+        for run in self._records.between(first_offset, last_offset):
+            if run.status.is_postponed and is_copied:
+                self._change(run, FINAL)
+            elif run.status.is_postponed:
+                self._records.set(run.first_offset, run.last_offset, run.status._replace(is_postponed=False))
+                self._wake_at(run.status.due_ms)
 
     def is_idle(self, now_ms: int) -> bool:
         """True if the state may be dropped: no write, lock, pause, dead letter or crash would be forgotten."""

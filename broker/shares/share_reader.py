@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ...proto.errors import ErrorCode, KafkaError
+from ...proto.errors import ErrorCode, InvalidRecordError, KafkaError, OffsetNotAvailableError
 from ...proto.identifiers import Offset
 from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import Buffer, RecordBatchHeader, batches
+from ...proto.records_pb2 import ReadRequest, Record
 from ..log.errors import LargeBatchError
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts
@@ -20,6 +21,7 @@ from .delivery import AcquiredRange
 from .share_partition import LogSlice
 
 if TYPE_CHECKING:
+    from ..peers.forwarder import Forwarder
     from ..replication.fetch import Reader
     from ..replication.partition import Partition
     from .cut_batches import CutBatches
@@ -28,6 +30,9 @@ READ_BYTES_MAX: Final = 1024 * 1024
 """For one read; the first batch is read even if it is larger."""
 _CUT_BYTES_MIN: Final = 4096
 """A smaller batch is sent uncut."""
+_COPIED_BYTES: Final = 128 * 1024
+_COPIED_RECORDS_MAX: Final = 500
+_DELETED: Final = "the record was deleted before its dead letter was written"
 
 
 class Read(NamedTuple):
@@ -132,6 +137,24 @@ class ShareReader:
         if last_offset == header.last_offset:
             self.forget()
         return batch
+
+
+async def read_copies(
+    forwarder: Forwarder, partition: Partition, offset: int, last_offset: int, timeout_ms: int
+) -> dict[int, Record | str]:
+    """The decoded records from this offset on, at least that one; for each that is missing, the reason."""
+    if offset < partition.log.log_start_offset:
+        return {offset: _DELETED}
+    count, number = min(last_offset - offset + 1, _COPIED_RECORDS_MAX), partition.topic_id_partition.partition
+    request = ReadRequest(topic=partition.topic, partition=number, offset=offset, max_records=count)
+    try:
+        read = await forwarder.read(request, _COPIED_BYTES, timeout_ms)
+    except InvalidRecordError as error:
+        return {offset: str(error)}
+    if read.next_offset <= offset:
+        raise OffsetNotAvailableError(f"offset {offset} of {partition} cannot be read yet")
+    copies: dict[int, Record | str] = dict.fromkeys(range(offset, min(read.next_offset, offset + count)), _DELETED)
+    return copies | {record.offset: record for record in read.records}
 
 
 def _read_of(start_offset: int, end_offset: int, deliverable: Sequence[tuple[RecordBatchHeader, Buffer]]) -> Read:

@@ -21,7 +21,7 @@ class ShareOffsets(NamedTuple):
     paused: int = 0  # in the pause before their next attempt
     archiving: int = 0  # failed for the last time, but their dead letters are not written yet
     attempts: tuple[int, ...] = ()  # at index n: how many that are not final have been delivered n + 1 times
-    problem: str = ""  # why dead letters cannot be written
+    problem: str = ""  # why dead letters, or copies of released jobs, cannot be written
     deleted: int = 0  # deleted from the log before they were final, since the group began or was reset
     is_expiring: bool = False  # the oldest one that is not final has reached half of the topic's retention.ms
 

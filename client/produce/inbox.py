@@ -8,7 +8,7 @@ import time
 from datetime import datetime, timedelta
 from typing import Final
 
-from ...proto.delays import DELAY_MS_MAX, DELIVER_AFTER, INBOX_SUFFIX, setup_advice
+from ...proto.delays import DELIVER_AFTER, INBOX_SUFFIX, delay_seconds, setup_advice
 from ...proto.errors import InvalidTopicError, KafkaError, KafkaTimeoutError
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..structs import Headers
@@ -24,17 +24,14 @@ def to_inbox(
     """The topic, the headers and the partition to send with. :raises KafkaError: the arguments are not valid"""
     if partition is not None or (delay is not None and at is not None):
         raise KafkaError("give only one of delay, at and partition: the key of a delayed record chooses its partition")
-    now_s, delay_s = time.time(), delay.total_seconds() if isinstance(delay, timedelta) else delay
-    if isinstance(delay_s, int | float) and delay_s >= 0:
-        due_s = now_s + delay_s
+    now_s = time.time()
+    if at is None:
+        due_s = now_s + delay_seconds(delay)
     elif isinstance(at, datetime) and at.utcoffset() is not None:
         due_s = max(0.0, at.timestamp())
-    elif at is None:
-        raise KafkaError(f"delay must be seconds or a timedelta, and not negative; it is {delay!r}")
+        delay_seconds(max(0.0, due_s - now_s))
     else:
         raise KafkaError(f"at must be a datetime with a time zone; it is {at!r}")
-    if due_s > now_s + DELAY_MS_MAX / 1000:
-        raise KafkaError(f"a record can be delayed by at most {timedelta(milliseconds=DELAY_MS_MAX).days} days")
     kept = [each for each in headers or () if not isinstance(each, tuple) or each[:1] != (DELIVER_AFTER,)]
     return topic + INBOX_SUFFIX, [*kept, (DELIVER_AFTER, b"%d" % math.ceil(due_s * 1000))], 0
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, suppress
+from datetime import timedelta
 from types import TracebackType
 from typing import Any, Final, NoReturn, Self
 
 from ...proto import records_pb2 as pb
+from ...proto.delays import delay_seconds
 from ...proto.errors import IllegalStateError, KafkaTimeoutError
 from ..network.waiter import Waiter
 from ..structs import ConsumerRecord
@@ -75,8 +78,16 @@ class Job:
         """
         return self._settle(pb.ACCEPT, "")
 
-    def release(self, reason: str = "") -> Receipt:
-        """The job must be tried again. After its last attempt it becomes a dead letter, with this reason."""
+    def release(self, reason: str = "", *, delay: float | timedelta | None = None) -> Receipt:
+        """The job must be tried again. After its last attempt it becomes a dead letter, with this reason.
+
+        With `delay`, in seconds or as a `timedelta`, it comes back after that time, and this delivery does not count as
+        an attempt. The receipt raises `InvalidTopicError` if the topic is not set up for delays.
+
+        :raises KafkaError: the delay is negative, or longer than 366 days
+        """
+        if delay is not None and self._outcome is None:
+            self._delivery.delay_ms = max(1, math.ceil(delay_seconds(delay) * 1000))
         return self._settle(pb.RELEASE, str(reason))
 
     def reject(self, reason: str = "") -> Receipt:

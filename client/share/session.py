@@ -33,6 +33,7 @@ class Delivery:
     holder: object = None  # the thread or task that took it
     outcome: pb.Outcome.ValueType | None = None
     reason: str = ""
+    delay_ms: int = 0  # of its release
     is_done: bool = False
     error: KafkaError | None = None  # why its outcome was not stored
     lost: KafkaError | None = None  # the first sign that another member may get it
@@ -92,10 +93,7 @@ class Session:
     def resume(self, now_ms: int) -> None:
         """Repeats all that has no result on the new stream, and renews all locks to learn which are left."""
         self.credit, self.send_by_ms, self.renew_at_ms = 0, now_ms, now_ms
-        self._unsent = [
-            pb.Acknowledgement(job_id=job_id, outcome=outcome, reason=delivery.reason)
-            for (job_id, outcome), (_, delivery) in self._unconfirmed.items()
-        ]
+        self._unsent = [_acknowledgement(each, outcome) for (_, outcome), (_, each) in self._unconfirmed.items()]
         for delivery in self._locked.values():
             delivery.renew_at_ms = now_ms
 
@@ -121,10 +119,10 @@ class Session:
             self.finish(delivery, self.ended)
             return
         # The text of an exception can have surrogates, which protobuf refuses.
-        delivery.reason = reason = reason and reason[:_REASON_LENGTH_MAX].encode(errors="replace").decode()
+        delivery.reason = reason and reason[:_REASON_LENGTH_MAX].encode(errors="replace").decode()
         self.send_by_ms = min(self.send_by_ms, by_ms)
         self._unconfirmed[delivery.job.id, outcome] = (now_ms, delivery)
-        self._unsent.append(pb.Acknowledgement(job_id=delivery.job.id, outcome=outcome, reason=reason))
+        self._unsent.append(_acknowledgement(delivery, outcome))
         if outcome != pb.RENEW:
             self._locked.pop(delivery.job.id, None)
 
@@ -179,6 +177,11 @@ class Session:
         if delivery.lost is None:
             delivery.lost = error
             self._changes.lost.append(delivery)
+
+
+def _acknowledgement(delivery: Delivery, outcome: pb.Outcome.ValueType) -> pb.Acknowledgement:
+    delay_ms = delivery.delay_ms if outcome == pb.RELEASE else 0
+    return pb.Acknowledgement(job_id=delivery.job.id, outcome=outcome, reason=delivery.reason, delay_ms=delay_ms)
 
 
 def _next_renewal_ms(job: pb.Job, now_ms: int) -> float:

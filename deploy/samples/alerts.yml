@@ -133,7 +133,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The queue {{ $labels.group }} cannot write its dead letters"
+          summary: "The queue {{ $labels.group }} cannot write its dead letters or retries"
           description: "Their jobs are kept for now. `klamm queues describe` says why."
 
       - alert: KafkaJobsExpireSoon

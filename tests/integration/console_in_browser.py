@@ -333,7 +333,7 @@ def test_a_queue_shows_its_jobs_and_dead_letters(page: Page, cluster: StandingCl
     servers = cluster.layout.bootstrap_servers
     with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
         admin.create_topics([NewTopic("mails", 1, 3)])
-        admin.ensure_queue("mailers", topics=["mails"], backoff_ms=300_000)
+        admin.ensure_queue("mailers", topics=["mails"], delays=False, backoff_ms=300_000)
         for name in ("ann", "ben", "eva"):
             producer.send("mails", json.dumps({"to": f"{name}@example.org"}).encode()).get()
         with ShareConsumer(

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+import confluent_kafka
 import pytest
 from harness.samples import run_python, run_shell, sample
 from harness.waiting import wait_for
-from klamm.client import Admin, AsyncProducer, ConfigResource, KafkaError, NewTopic, Producer
+from klamm.client import Admin, AsyncProducer, ConfigResource, KafkaError, NewTopic, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import InvalidRecordError, InvalidTopicError, TopicAuthorizationFailedError
 from klamm.testing import Kit
@@ -51,6 +53,53 @@ def test_d1_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Ki
     assert b"afterwards" not in values(klamm)
     klamm.time.advance(minutes=1)
     assert b"afterwards" in values(klamm)
+
+
+def test_d5_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm: Kit) -> None:
+    queue, audit = klamm.queue("mailers", "mails", attempts=3, backoff_s=600), klamm.queue("audit", "mails")
+    klamm.topic("mails").seed(["ann"])
+    with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=30_000) as worker:
+        with pytest.raises(KafkaError, match="366"):
+            (job := next(worker)).release(delay=timedelta(days=367))
+        job.release(delay=timedelta(days=2)).get()
+        klamm.time.advance(hours=47)
+        assert len(klamm.topic("mails").records()) == 1
+        klamm.time.advance(hours=1)
+        job = next(worker)
+        assert job.delivery_count == 1
+        job.release().get()
+    klamm.time.advance(minutes=10)
+    settings = {"bootstrap.servers": klamm.bootstrap_servers, "share.acknowledgement.mode": "explicit"}
+    with closing(confluent_kafka.ShareConsumer({**settings, "group.id": "mailers"})) as other:
+        other.subscribe(["mails"])
+        for attempt in (2, 3):
+            (record,) = wait_for(lambda: other.poll(0.1))
+            assert (record.value(), record.delivery_count()) == (b"ann", attempt)
+            other.acknowledge(record, confluent_kafka.AcknowledgeType.RELEASE)
+            other.commit_sync()
+            klamm.time.advance(minutes=20)
+    queue.wait_drained()
+    assert [each.delivery_count for each in queue.dead_letters()] == [3]
+    with ShareConsumer("mails", group_id="audit", consumer_timeout_ms=30_000) as worker:
+        next(worker).accept()
+        audit.wait_drained()
+    assert len(klamm.topic("mails").records()) == 4
+
+
+def test_a_worker_cannot_delay_a_job_of_a_topic_without_a_ladder(klamm: Kit) -> None:
+    with Admin() as admin:
+        admin.ensure_queue("plain", delays=False)
+    klamm.topic("plain").seed(["ann", "ben"])
+    with ShareConsumer("plain", group_id="plain", concurrency=2, consumer_timeout_ms=30_000) as worker:
+        first, second = next(worker), next(worker)
+        refused, accepted = first.release(delay=3600), second.accept()
+        accepted.get()
+        with pytest.raises(InvalidTopicError, match="klamm queues setup"):
+            refused.get()
+        with next(worker) as job:
+            assert (job.value, job.delivery_count) == (b"ann", 1)
+        with pytest.raises(InvalidTopicError):
+            worker.flush()
 
 
 @pytest.mark.klamm_allow_warnings("refused_records")

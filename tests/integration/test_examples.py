@@ -82,8 +82,9 @@ def test_each_order_gets_one_invoice_despite_an_abort(klamm: Kit) -> None:
 
 def test_a_task_is_tried_again_and_a_hopeless_one_becomes_a_dead_letter(klamm: Kit) -> None:
     lines = run(example("task_queue.py"), tracebacks=4)  # one in the log for each failed attempt
-    assert sorted(lines[:2]) == ["sent to ada@example.org at attempt 1", "sent to busy@example.org at attempt 2"]
-    assert sorted(lines[2:]) == [
+    attempts = {"ada": 1, "busy": 2, "later": 1}
+    assert sorted(lines[:3]) == [f"sent to {name}@example.org at attempt {count}" for name, count in attempts.items()]
+    assert sorted(lines[3:]) == [
         "dead letter: down@example.org: ConnectionError: no response",
         "dead letter: nobody: not an address",
     ]

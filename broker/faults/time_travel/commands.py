@@ -120,7 +120,7 @@ class TimeCommands:
             waiting = age_transactions(self._transactions, self._files.advances, arguments.get("dead_producers", ()))
             waiting += await self._groups.end_sessions(dead_members)
             waiting += await self._groups.expire_offsets()
-            waiting += self._delays.apply()
+            waiting += self._shares.unfinished() + self._delays.apply()
             waiting += await self._logs.apply()
             return self._progress(waiting)
 
@@ -162,6 +162,11 @@ class ShareTimeTravel:
             if led.state.core is not None:
                 led.state.core.age(duration_ms, self._share_manager.context.clock.monotonic_ms())
                 led.changed()
+
+    def unfinished(self) -> list[str]:
+        """A copy that reached the ladder after the logs were marked would not be aged."""
+        busy = [led for led in self._share_manager.partitions if led.postponer.task and not led.postponer.problem]
+        return [f"{led.partition}: its released jobs are being copied" for led in busy]
 
 
 class DelayTimeTravel:

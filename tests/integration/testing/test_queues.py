@@ -33,6 +33,7 @@ from klamm.console.records.settings import ConsoleSettings
 from klamm.console.visitors import Visitors
 from klamm.proto import records_pb2, records_pb2_grpc
 from klamm.testing import Kit, SeenRequest, WaitTimeoutError
+from klamm.testing.job_queue import Queue
 
 pytestmark = pytest.mark.integration
 
@@ -210,7 +211,9 @@ def test_a_worker_fetches_nothing_ahead_if_jobs_have_one_attempt(klamm: Kit) -> 
 
 def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None:
     servers = klamm.grpc_bootstrap_servers
-    queue = klamm.queue("mailers", "mails", backoff_s=300)
+    with Admin() as admin:
+        admin.ensure_queue("mailers", topics=["mails"], delays=False, backoff_ms=300_000)
+    queue = Queue(klamm._client, "mailers")  # without a ladder, so that the failed job stays where it is
     klamm.topic("mails").seed(["aborted"], aborted=True)  # so that the offsets change
     klamm.topic("mails").seed(["failed", "done", "bad"])
     with worker() as consumer:

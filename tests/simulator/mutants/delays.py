@@ -9,6 +9,9 @@ from klamm.broker.delays.mover import Mover
 from klamm.broker.delays.movers import Movers
 from klamm.broker.log.recovery.loader import LogLoader
 from klamm.broker.replication.leader_replica import LeaderReplica
+from klamm.broker.shares.led_partition import LedPartition
+from klamm.broker.shares.postponer import Postponer
+from klamm.broker.shares.share_partition import SharePartition
 from simulator.mutants.mutant import Change, Mutant, rewrite
 from simulator.oracles.breach import Rule
 
@@ -91,5 +94,48 @@ MUTANTS: Final = (
         "New records wait until the metadata change.",
         "D4",
         rewrite(Mover, "_move", (" or self._watch.done", "")),
+    ),
+    # --- released jobs ---------------------------------------------------------------------------------------------
+    _mutant(
+        "released_job_is_final_without_its_copy",
+        "A released job becomes final although it is too large to copy.",
+        "It is lost.",
+        "S3",
+        rewrite(Postponer, "_copy", ("is_copied=False", "is_copied=True")),
+    ),
+    _mutant(
+        "delay_confirmed_before_the_copy",
+        "The leader confirms a release with a delay without waiting for the ladder.",
+        "The next leader delivers the job early.",
+        "D5",
+        rewrite(LedPartition, "acknowledge", ("if releases and", "if False and")),
+    ),
+    _mutant(
+        "copy_is_due_too_soon",
+        "A copy is due after half of its pause.",
+        "The job comes back early.",
+        "D5",
+        rewrite(Postponer, "_copy_all", ("wall_ms + left_ms", "wall_ms + left_ms // 2")),
+    ),
+    _mutant(
+        "copy_starts_afresh",
+        "A mover writes copies of jobs in batches without their flag.",
+        "A failing job never runs out of attempts, and every group gets each retry.",
+        "D5",
+        rewrite(Mover, "_move_batches", ("header.attributes & RETRY_FLAG", "0")),
+    ),
+    _mutant(
+        "delay_costs_an_attempt",
+        "The copy of a job that was released with a delay counts that delivery.",
+        "A job that only waits becomes a dead letter.",
+        "D5",
+        rewrite(SharePartition, "_take_back", ("delivery_count - 1\n", "delivery_count - (not is_postponed)\n")),
+    ),
+    _mutant(
+        "own_copy_is_skipped",
+        "A group takes its own copies without attempts for those of another group.",
+        "A job that is delayed at its first delivery never comes back.",
+        "S3",
+        rewrite(SharePartition, "adopt", ("count or attempts is None", "count or not attempts")),
     ),
 )

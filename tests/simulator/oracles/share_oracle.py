@@ -139,13 +139,13 @@ class ShareOracle:
         if isinstance(outcome, ErrorCode) and outcome:
             return outcome
         deliveries, now_ms = self._epochs[led.name.partition, led.state.state_epoch], self._now_ms()
-        for first_offset, last_offset, kind, _ in given:
+        for first_offset, last_offset, kind, _, delay_ms in given:
             for offset in range(max(first_offset, start_offset), last_offset + 1):
                 held = deliveries.get(offset)
                 if held is None or held.member_id != member_id or held.has_ended or now_ms > held.due_ms + _TIMER_MS:
                     self._report("S1", f"{kind.name} of {led.partition} {offset} from {member_id}, who lacks its lock")
                 else:
-                    self._apply(held, kind)
+                    self._apply(held, AcknowledgeType.RETURN if delay_ms else kind)  # the rest is rule D5
         return outcome
 
     def _excused(self, _: None, led: LedPartition, member_id: str, kind: AcknowledgeType, *__: object) -> None:

@@ -7,5 +7,6 @@ from simulator.worlds.delays import play
 
 
 @pytest.mark.parametrize("seed", range(2, 5))
-def test_d1_d2_d3_and_d4_hold_whatever_is_killed_moved_or_refused(seed: int) -> None:
-    assert play(seed).delays.acknowledged
+def test_d1_d2_d3_d4_and_d5_hold_whatever_is_killed_moved_or_refused(seed: int) -> None:
+    world = play(seed)
+    assert world.delays.acknowledged and world.retries.copies_delivered

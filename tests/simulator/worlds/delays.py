@@ -1,12 +1,13 @@
-"""The world of share groups, in which a second producer sends delayed jobs. Movers and their logs are real.
+"""The world of share groups, in which a second producer sends delayed jobs, and members release jobs with delays.
 
-The ladder has three levels, and all its times are shorter than real ones. Some histories have only planned changes.
+Movers and their logs are real. The ladder has three levels, and all its times are shorter than real ones.
+Some histories have only planned changes.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 from unittest.mock import patch
@@ -14,11 +15,14 @@ from unittest.mock import patch
 from harness.virtual_loop import VirtualLoop
 from klamm.broker.delays import ladder, mover, movers
 from klamm.broker.replication.partition_request import ACKS_ALL, PartitionProduce
+from klamm.broker.shares import postponer, share_partition
 from klamm.proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX, REQUIRED_SETTINGS
 from klamm.proto.records.codec import build_batch, new_builder
+from klamm.proto.records_pb2 import Record
 from simulator.ledger import Place
 from simulator.oracles.breach import Breach
 from simulator.oracles.delay_oracle import DelayOracle
+from simulator.oracles.retry_oracle import RetryOracle, name_of
 from simulator.worlds.share_clients import JOBS
 from simulator.worlds.shares import ShareWorld
 from simulator.worlds.transactions import play_in
@@ -62,9 +66,10 @@ async def fast_clock(world: DelayWorld) -> None:
 
 
 class DelayWorld(ShareWorld):
-    """Checks rules D1 to D4 besides those of share groups."""
+    """Checks rules D1 to D5 besides those of share groups."""
 
-    moved_topics = (INBOX, INBOX, LADDER, LADDER, LADDER, JOBS)
+    moved_topics = (INBOX, INBOX, LADDER, LADDER, LADDER, JOBS, JOBS)
+    release_delays_ms = (0, 0, 0, 0, 10, 150, 450, 1_800)
     strikes = {**ShareWorld.strikes, **{each.__name__: each for each in (restart, refuse_jobs, fast_clock)}}  # noqa: RUF012
 
     def __init__(self, loop: VirtualLoop, random: Random) -> None:
@@ -76,6 +81,7 @@ class DelayWorld(ShareWorld):
         self.is_from_earliest = True  # `latest` goes by the clocks
         self.is_restarting = False
         self.delays = DelayOracle(self)
+        self.retries = RetryOracle(self)
 
     def create_topic(self, name: str, assignments: Sequence[Sequence[int]], **configs: str) -> None:
         """The jobs are not compacted, so that each can be found at the end."""
@@ -124,7 +130,8 @@ class DelayWorld(ShareWorld):
         await super()._drain()
 
     def _waiting(self) -> list[str]:
-        return [
+        led = [each for broker in self.brokers.values() if broker.serves for each in broker.share_manager.partitions]
+        return [str(each.partition) for each in led if each.postponer.task] + [
             f"{replica} at broker {replica.host.broker_id}"
             for topic in (INBOX, LADDER)
             for each in self.image.topics[topic].partitions
@@ -132,10 +139,12 @@ class DelayWorld(ShareWorld):
             if replica.log.log_start_offset < replica.log.log_end_offset
         ]
 
-    async def _check_end(self) -> None:
+    async def _check_end(self, has_copy: Callable[[Record], bool] = lambda _: False) -> None:
         records = [await self._read(JOBS, number, read_committed=True) for _, number in self.outputs]
-        self.delays.check_end([record.value for some in records for record in some])
-        await super()._check_end()
+        names = [name_of(record) for some in records for record in some]
+        self.delays.check_end([value for value, copies in names if value and not copies])
+        copied = {(value, copies - 1) for value, copies in names}
+        await super()._check_end(lambda record: name_of(record) in copied)
 
 
 def play(seed: int, *, faults: int = 4, appends: int = 100) -> DelayWorld:
@@ -144,5 +153,7 @@ def play(seed: int, *, faults: int = 4, appends: int = 100) -> DelayWorld:
         patch.object(ladder, "WAITS_MS", tuple(each // 10 for each in ladder.WAITS_MS)),
         patch.multiple(mover, PAUSE_MS=50, RETRY_MS=200, REFUSED_WAIT_MS=400, STEP_BYTES=(200, 100_000)[seed % 2]),
         patch.object(movers, "HAND_OVER_MS", 700),
+        patch.object(share_partition, "LADDER_PAUSE_MS_MIN", 20),
+        patch.object(postponer, "RETRY_SECONDS", 0.2),
     ):
         return play_in(DelayWorld, seed, faults, appends)

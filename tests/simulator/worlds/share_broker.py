@@ -96,7 +96,7 @@ class ShareBroker(TransactionBroker):
             authorizer=Authorizer(Authorization(), lambda: self.image, self.clock),
             settings=self._settings_of,
             image=lambda: self.image,
-            clock=self.clock,
+            clock=clock,
             on_fatal=self.world.fatal,
         )
         self.share_manager = SharePartitionManager(share_context, sessions_max=100)

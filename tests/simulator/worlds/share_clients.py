@@ -126,6 +126,9 @@ class Member:
             await asyncio.sleep(random.choice((0.6, 1.1)) * lock_s)
         same = random.choice((None, None, *_VERDICTS))
         verdicts = _verdicts(acquisition, lambda: same or random.choice(_VERDICTS))
+        for place, verdict in enumerate(verdicts):
+            if verdict.type is _RELEASE and self.world.release_delays_ms:
+                verdicts[place] = verdict._replace(delay_ms=random.choice(self.world.release_delays_ms))
         for _ in range(random.choice((1, 1, 1, 2))):  # as after a response that was lost
             await self._ask(session.broker_id, partial(self.acknowledge, session, acquisition.partition, verdicts))
 

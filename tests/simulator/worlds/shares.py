@@ -56,6 +56,7 @@ class ShareWorld(TransactionWorld):
     moved_topics = (JOBS, JOBS, JOBS, OFFSETS_TOPIC, OFFSETS_TOPIC, DEAD_LETTERS)
     strikes = STRIKES
     faults: tuple[str, ...] = FAULTS
+    release_delays_ms: tuple[int, ...] = ()
 
     def __init__(self, loop: VirtualLoop, random: Random) -> None:
         super().__init__(loop, random)
@@ -223,7 +224,7 @@ class ShareWorld(TransactionWorld):
     def _leader(self, topic: str) -> ShareBroker:
         return self.brokers[self.partition(topic, 0).leader or min(self.brokers)]
 
-    async def _check_end(self) -> None:
+    async def _check_end(self, has_copy: Callable[[Record], bool] = lambda _: False) -> None:
         required, aborted = [], []
         for _, number in self.outputs:
             everything = await self._read(JOBS, number, read_committed=False)
@@ -233,6 +234,7 @@ class ShareWorld(TransactionWorld):
             required += [record for record in visible if record.offset >= first and record.offset not in compacted]
             offsets = {record.offset for record in visible}
             aborted += [record for record in everything if record.offset not in offsets]
+        required = [record for record in required if not has_copy(record)]
         self.oracle.check_end(required, aborted, await self._read(DEAD_LETTERS, 0, read_committed=False))
 
     def _compacted_anywhere(self, number: int, records: list[Record]) -> set[int]:

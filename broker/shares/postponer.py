@@ -1,0 +1,130 @@
+"""Moves the released jobs of one share partition into the ladder, where they wait out their pauses (rule D5).
+
+A job becomes final here only after its copy is committed. Until then it is stored like any other job that pauses, so a
+new leader delivers it again. A job that cannot be copied spends its pause in this leader's memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from ...cluster.confirmed_clock import majority_wall_ms
+from ...cluster.delay_topics import retry_ladder
+from ...proto.errors import ErrorCode, KafkaError
+from ...proto.identifiers import TopicIdPartition
+from ...proto.records_pb2 import Record
+from ..delays.ladder import RETRY_FLAG, STEP_BYTES, batch_of, level_for
+from ..delays.retry_copy import BYTES_MAX, retry_body
+from .share_reader import read_copies
+
+if TYPE_CHECKING:
+    from ..replication.partition import Partition
+    from .context import ShareContext
+    from .leased_state import LeasedState
+    from .share_partition import SharePartition
+
+logger = logging.getLogger(__name__)
+
+RETRY_SECONDS: Final = 1.0
+_TIMEOUT_MS: Final = 5_000
+_FRAME_BYTES: Final = 100
+"""More than the header of a batch and the beginning of its only record."""
+
+
+class Postponer:
+    """Call `start` after each change of the share partition."""
+
+    def __init__(
+        self,
+        context: ShareContext,
+        group_id: str,
+        partition: Partition,
+        state: LeasedState,
+        on_change: Callable[[], None],
+        on_problem: Callable[[Partition], None],
+    ) -> None:
+        self._context = context
+        self._group_id, self._partition, self._state = group_id, partition, state
+        self._on_change, self._on_problem = on_change, on_problem
+        self._timeout_ms = int(_TIMEOUT_MS * context.timeout_factor)
+        self.task: asyncio.Task[None] | None = None
+        # The acknowledgements that wait for the next round, with the offsets for which they name a delay.
+        self.waiting: list[tuple[asyncio.Future[ErrorCode], list[int]]] = []
+        self.problem = ""
+
+    def start(self) -> None:
+        core = self._state.core
+        if self.task is None and core is not None and (core.postponed or self.waiting):
+            self.task = self._context.spawn(self._run())
+
+    async def _run(self) -> None:
+        try:
+            while (core := self._state.core) is not None and (core.postponed or self.waiting):
+                waiting, self.waiting = self.waiting, []
+                errors: dict[int, ErrorCode] = {}
+                self._show(await self._copy_all(core, errors))
+                for future, offsets in waiting:
+                    error = next((errors[each] for each in offsets if each in errors), ErrorCode.NONE)
+                    self._state.decide(future, error)
+                self._on_change()
+                await asyncio.sleep(RETRY_SECONDS if self.problem else 0)
+        finally:
+            self.task = None
+            self._show("")
+
+    async def _copy_all(self, core: SharePartition, errors: dict[int, ErrorCode]) -> str:
+        """One round. Notes an error for each offset that is not copied, and returns why some must be tried again."""
+        clock, levels = self._context.clock, defaultdict[int, dict[int, tuple[int, int]]](dict)
+        now_ms, wall_ms = clock.monotonic_ms(), majority_wall_ms(clock) + 1  # both are rounded down
+        for first, last, status in tuple(core.postponed):
+            if (left_ms := status.due_ms - now_ms) <= 0:
+                core.end_postponing(first, last, is_copied=False)
+            else:
+                job = status.delivery_count, wall_ms + left_ms
+                levels[level_for(left_ms)].update(dict.fromkeys(range(first, last + 1), job))
+        return max(await asyncio.gather(*(self._copy(core, *each, errors) for each in levels.items())), default="")
+
+    async def _copy(
+        self, core: SharePartition, level: int, jobs: dict[int, tuple[int, int]], errors: dict[int, ErrorCode]
+    ) -> str:
+        """`jobs` has the attempts and the due time for each offset, ascending."""
+        context, partition, image = self._context, self._partition, self._context.image()
+        ladder, config = retry_ladder(image, partition.topic), image.topic_config(partition.topic)
+        bytes_max = min(config.batch_bytes_max, config.max_decompressed_message_bytes, BYTES_MAX)
+        records: dict[int, Record | str] = {}
+        bodies: dict[int, bytes] = {}
+        size_bytes, last_offset = 0, max(jobs)
+        errors.update(dict.fromkeys(jobs, ErrorCode.REQUEST_TIMED_OUT))
+        try:
+            for offset, (attempts, due_ms) in jobs.items():
+                if offset not in records:
+                    records = await read_copies(context.forwarder, partition, offset, last_offset, self._timeout_ms)
+                job = records[offset]
+                body = None if isinstance(job, str) else retry_body(job, self._group_id, attempts, due_ms)
+                if ladder is None or body is None or len(body) + _FRAME_BYTES > bytes_max:
+                    errors[offset] = ErrorCode.INVALID_RECORD
+                    core.end_postponing(offset, offset, is_copied=False)
+                else:
+                    bodies[offset], size_bytes = body, size_bytes + len(body)
+                if ladder is not None and bodies and (size_bytes >= STEP_BYTES or offset == last_offset):
+                    target = TopicIdPartition(ladder.topic_id, min(level, len(ladder.partitions) - 1))
+                    batch = batch_of(list(bodies.values()), context.clock.wall_ms(), RETRY_FLAG)
+                    await context.forwarder.append(target, batch, self._timeout_ms)
+                    for copied in bodies:
+                        del errors[copied]
+                        core.end_postponing(copied, copied, is_copied=True)
+                    bodies, size_bytes = {}, 0
+        except KafkaError as error:
+            return f"Copying released jobs to the ladder has failed: {error}"
+        return ""
+
+    def _show(self, problem: str) -> None:
+        if problem != self.problem:
+            self.problem = problem
+            if problem:
+                logger.warning("released_jobs_wait group=%r partition=%s: %s", self._group_id, self._partition, problem)
+            self._on_problem(self._partition)

@@ -1,0 +1,146 @@
+"""Released jobs on their way through a real ladder and back."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+import pytest
+from harness.ladder import Ladder, ladder_of
+from harness.share_leader import GROUP, ShareLeader, with_share_leader
+from klamm.broker.delays import retry_copy
+from klamm.broker.delays.ladder import RETRY_FLAG, batch_of, body_of
+from klamm.broker.replication.partition_request import PartitionProduce
+from klamm.broker.shares import postponer, share_partition
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, FetchLimits, Progress
+from klamm.broker.shares.share_member import ShareMember
+from klamm.broker.shares.stored_state import Snapshot
+from klamm.proto.errors import ErrorCode
+from klamm.proto.records_pb2 import Record
+
+pytestmark = pytest.mark.slow
+HOUR_MS = 3_600_000
+LIMITS = FetchLimits(1_000, False, 1 << 24, 1, 5_000)
+
+
+async def append(leader: ShareLeader, *bodies: bytes, flag: int = 0) -> None:
+    batch = PartitionProduce("t", None, 0, None, batch_of(bodies, leader.wall_ms(), flag))
+    assert not (await leader.broker.replica_manager.appender.produce([batch], 1, 1_000))[0].error
+
+
+async def take(member: ShareMember) -> list[tuple[int, int, int]]:
+    (got,) = await member.acquire(LIMITS)
+    return list(got.ranges)
+
+
+async def release(leader: ShareLeader, member: ShareMember, first: int, last: int, delay_ms: int = 0) -> ErrorCode:
+    released = Acknowledgement(first, last, AcknowledgeType.RELEASE, "", delay_ms)
+    return (await member.acknowledge({leader.partition(): [released]}))[leader.partition()]
+
+
+def progress(leader: ShareLeader) -> Progress:
+    found = leader.share_manager.progress(GROUP, leader.partition(), Snapshot(0))
+    assert isinstance(found, Progress)
+    return found
+
+
+async def come_back(ladder: Ladder, count: int) -> None:
+    ladder.skip(HOUR_MS)
+    await ladder.until(lambda: len(ladder.arrived()) == count)
+
+
+@with_share_leader()
+async def test_d5_a_back_off_counts_on_and_a_delay_does_not_in_a_compressed_topic(leader: ShareLeader) -> None:
+    leader.configure(share_retry_backoff_ms=60_000, share_retry_backoff_max_ms=60_000)
+    leader.broker.cluster.configure("t", compression_type="gzip")
+    async with ladder_of(leader) as ladder:
+        await append(leader, *[body_of(0, b"a", b"job", [("trace", None)])] * 3)
+        member = leader.member("a")
+        for turn, (count, delay_ms) in enumerate(((1, 0), (2, HOUR_MS), (2, 0), (3, 0))):
+            assert await take(member) == [(3 * turn, 3 * turn + 2, count)]
+            assert not await release(leader, member, 3 * turn, 3 * turn + 2, delay_ms)
+            assert leader.store.snapshots[leader.partition()] == Snapshot(3 * turn + 3)
+            await come_back(ladder, 3 * turn + 6)
+        own = [("__delay.copies", b"4"), ("__delay.group", b"g"), ("__delay.attempts", b"3")]
+        assert ladder.records("t", 0)[-1].headers[:-1] == [("trace", None), *own]
+
+
+@with_share_leader()
+async def test_d5_only_true_copies_are_skipped_or_counted(leader: ShareLeader) -> None:
+    def copy(group_id: str, attempts: int) -> bytes:
+        return retry_copy.retry_body(Record(key=b"a", value=b"job"), group_id, attempts, 0) or b""
+
+    async with ladder_of(leader) as ladder:
+        await append(leader, copy("big", 1), copy(GROUP, 1), body_of(0, None, None, []), flag=RETRY_FLAG)
+        await append(leader, copy("other", 1), copy(GROUP, 1))
+        await ladder.send((b"a", b"forwarded", ladder.records("t", 0)[0].headers))
+        await ladder.until(lambda: len(ladder.arrived()) == 6)
+        await append(leader, copy(GROUP, 99), flag=RETRY_FLAG)
+        member = leader.member("a")
+        assert sorted(await take(member) + await take(member)) == [(1, 1, 2), (2, 5, 1), (6, 6, 5)]
+
+
+@with_share_leader()
+async def test_copies_do_not_pass_the_limit_of_unfinished_records(leader: ShareLeader) -> None:
+    for _ in range(4):
+        await append(leader, *[retry_copy.retry_body(Record(), GROUP, 1, 0) or b""] * 2, flag=RETRY_FLAG)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(share_partition, "UNFINISHED_MAX", 4)
+        assert await take(leader.member("a")) == [(0, 3, 2)]
+
+
+@with_share_leader()
+async def test_d5_a_job_that_cannot_be_copied_waits_where_it_is(leader: ShareLeader) -> None:
+    leader.configure(share_retry_backoff_ms=HOUR_MS, share_retry_backoff_max_ms=HOUR_MS)
+    leader.broker.cluster.configure("t", max_message_bytes="1000")
+    async with ladder_of(leader):
+        for body in (body_of(0, None, os.urandom(900), []), body_of(0, None, None, [("__delay.copies", b"1000")])) * 2:
+            await append(leader, body)
+        await take(member := leader.member("a"))
+        errors = [await release(leader, member, offset, offset, HOUR_MS * (offset < 2)) for offset in range(4)]
+        assert errors == [ErrorCode.INVALID_RECORD] * 2 + [ErrorCode.NONE] * 2
+        assert (progress(leader).delayed, progress(leader).problem) == (4, "")
+        leader.skip(HOUR_MS)
+        assert await take(member) == [(0, 1, 1), (2, 3, 2)]
+
+
+@with_share_leader()
+async def test_a_delay_is_refused_without_a_ladder_and_in_a_compacted_topic(leader: ShareLeader) -> None:
+    async def is_refused() -> bool:
+        assert await take(member) == [(0, 0, 1)]
+        error = await release(leader, member, 0, 0, HOUR_MS)
+        leader.skip(1_000)
+        return error is ErrorCode.INVALID_TOPIC_EXCEPTION
+
+    async def choose(**settings: Any) -> None:
+        leader.broker.cluster.configure("t", **settings)
+        await leader.replay()
+
+    await append(leader, body_of(0, b"a", b"job", []))
+    member = leader.member("a")
+    assert await is_refused()
+    async with ladder_of(leader):
+        await choose(cleanup_policy="compact")
+        assert await is_refused()
+        await choose(cleanup_policy="delete")
+        assert not await is_refused()
+
+
+@with_share_leader()
+async def test_d5_jobs_stay_and_the_reason_is_shown_while_the_ladder_takes_none(leader: ShareLeader) -> None:
+    leader.configure(share_retry_backoff_ms=HOUR_MS, share_retry_backoff_max_ms=HOUR_MS)
+    async with ladder_of(leader) as ladder:
+        ladder.cluster.configure("t.ladder", max_message_bytes="10")
+        await ladder.replay()
+        await leader.fill(2)
+        await take(member := leader.member("a"))
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(postponer, "RETRY_SECONDS", 0.002)
+            assert await release(leader, member, 0, 0, HOUR_MS) is ErrorCode.REQUEST_TIMED_OUT
+            assert not await release(leader, member, 1, 1)
+            assert progress(leader).delayed == 2 and "ladder" in progress(leader).problem
+            assert progress(leader).problem in ladder.problems()
+            ladder.cluster.configure("t.ladder", max_message_bytes="100000")
+            await ladder.replay()
+            await ladder.until(lambda: not progress(leader).lag and not ladder.problems())
+        await come_back(ladder, 4)
