@@ -81,6 +81,7 @@ nav:
           - use/transactions.md
           - use/queues.md
           - use/delays.md
+          - use/django.md
           - use/dramatiq.md
           - use/grpc.md
       - Test a program:

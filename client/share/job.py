@@ -67,6 +67,11 @@ class Job:
         return self._delivery.job.delivery_count
 
     @property
+    def is_last_attempt(self) -> bool:
+        """True if the job becomes a dead letter when this attempt fails."""
+        return self._delivery.job.is_last_attempt
+
+    @property
     def is_lost(self) -> bool:
         """True once the consumer knows that another worker may get this job. Long work can check it, and stop early."""
         return self._delivery.lost is not None

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from benchmarks.row import Row
-from benchmarks.rows import costs, dramatiq, latency, queues, recovery, registry, scaling, throughput, tools
+from benchmarks.rows import costs, django, dramatiq, latency, queues, recovery, registry, scaling, throughput, tools
 
 _warm = partial(Row, warm=True)
 _klamm_only = partial(Row, klamm_only=True)
@@ -57,6 +57,7 @@ ROWS: Final = (
     *COMPARISON,
     *SHARE,
     _klamm_only("jobs", "10,000 jobs for 20 workers of the SDK", queues.jobs, 1, alone=True),
+    _klamm_only("django", "Django's tasks on Klamm, and RQ on Valkey", django.beside_rq, 1, alone=True),
     _klamm_only("dramatiq", "Dramatiq on Klamm and on Valkey", dramatiq.beside_valkey, 1, alone=True),
     _klamm_only("waiting", "a million scheduled jobs, against none", queues.waiting, 1, alone=True),
     _klamm_only("registry", "a new cluster with a schema registry", registry.first_schema, 0),

@@ -7,8 +7,10 @@ import re
 from harness.repository import ROOT
 
 EXAMPLES = ROOT / "examples"
-# The shop is a project with tests of its own, which tests/integration/testing/test_explorer.py runs.
-PROGRAMS = {path.relative_to(EXAMPLES).as_posix() for path in EXAMPLES.rglob("*.py") if path.parent.name != "shop"}
+# These are projects with tests of their own, which test_explorer.py and test_django.py in tests/integration run.
+PROJECTS = ("shop/", "django_site/")
+FILES = (path.relative_to(EXAMPLES).as_posix() for path in EXAMPLES.rglob("*.py"))
+PROGRAMS = {name for name in FILES if not name.startswith(PROJECTS)}
 
 
 def test_a_test_runs_each_example() -> None:

@@ -18,6 +18,7 @@ from benchmarks.usage import processor_seconds
 from benchmarks.valkey import valkey
 
 STEADY_RATE: Final = 50
+_WORKER: Final = ("-P", "-m", "dramatiq", "dramatiq_app", "-p", "1", "--path", loads.PROGRAMS, "--log-file", os.devnull)
 _Figures = dict[tuple[str, str], float]
 
 
@@ -29,14 +30,20 @@ def beside_valkey(work: Work) -> Iterator[Sample]:
     with valkey() as other:
         sides = {"Klamm": (work.klamm.sdk_servers, work.pids()), "Valkey": (other.url, [other.pid])}
         for count, pause_s in ((work.count(5_000), 0), (work.times(400), 1 / STEADY_RATE)):
-            found = {name: _measure(work.python, *side, count, pause_s) for name, side in sides.items()}
+            found = {
+                name: measure(work.python, "dramatiq_app", _WORKER, *side, count, pause_s)
+                for name, side in sides.items()
+            }
             for (figure, unit), value in found["Klamm"].items():
                 yield Sample(f"{figure}, Klamm", value, unit)
                 yield Sample(f"{figure}, Valkey", found["Valkey"][figure, unit], unit)
                 yield Sample(f"{figure}, Klamm / Valkey", value / found["Valkey"][figure, unit], "times")
 
 
-def _measure(python: Path, address: str, servers: Sequence[int], count: int, pause_s: float) -> _Figures:
+def measure(
+    python: Path, app: str, worker: Sequence[object], address: str, servers: Sequence[int], count: int, pause_s: float
+) -> _Figures:
+    """One run of a program that behaves like dramatiq_app.py. `worker` has Python's arguments for its worker."""
     with ExitStack() as stack:
         done = Path(stack.enter_context(tempfile.NamedTemporaryFile()).name)
         variables = {**os.environ, "BROKER": address, "QUEUE": f"q{uuid.uuid4().hex[:8]}", "DONE": str(done)}
@@ -47,12 +54,11 @@ def _measure(python: Path, address: str, servers: Sequence[int], count: int, pau
             return process
 
         def start_worker() -> None:
-            arguments = ("dramatiq_app", "--processes", "1", "--path", loads.PROGRAMS, "--log-file", os.devnull)
-            start(python, "-P", "-m", "dramatiq", *arguments)
+            start(python, *worker, stdout=subprocess.DEVNULL)
             _wait_for_lines(done, 1)
 
         pipe = subprocess.PIPE
-        sender = start(*loads.program("dramatiq_app", count, pause_s, python=python), stdin=pipe, stdout=pipe)
+        sender = start(*loads.program(app, count, pause_s, python=python), stdin=pipe, stdout=pipe)
         if sender.stdout is None or sender.stdout.readline() != "ready\n":
             raise loads.ClientError("the sender has failed; its error is above")
         if pause_s:

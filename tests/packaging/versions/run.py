@@ -92,7 +92,7 @@ def _build(folder: Path) -> Path:
 def _environments(project: dict[str, Any], wheel: Path) -> Iterator[Environment]:
     prefix = "Programming Language :: Python :: "
     versions = [each.removeprefix(prefix) for each in project["classifiers"] if each.startswith(f"{prefix}3.")]
-    pythons = {version: python for version in versions if (python := _find_python(version)) is not None}
+    pythons = {version: python for version in versions if (python := find_python(version)) is not None}
     for version in versions:
         if version not in pythons:
             print(f"Python {version} is not installed, and not tested")
@@ -113,7 +113,7 @@ def _lowest(requirements: Sequence[str]) -> Iterator[str]:
         yield f"{name}=={version}{marker}"
 
 
-def _find_python(version: str) -> Path | None:
+def find_python(version: str) -> Path | None:
     """On the PATH, or among the versions of pyenv, whose commands are on the PATH even if they do not work."""
     pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"), "versions")
     for found in (shutil.which(f"python{version}"), *sorted(pyenv.glob(f"{version}.*/bin/python"), reverse=True)):

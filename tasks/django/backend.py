@@ -1,0 +1,125 @@
+"""The backend, and the JSON in which it sends a task."""
+
+import functools
+import inspect
+import json
+import sys
+import uuid
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from importlib import import_module
+from typing import Any, Final
+
+from django.apps import apps
+from django.conf import settings
+from django.core import checks
+from django.tasks import Task, TaskResult, TaskResultStatus, signals
+from django.tasks.backends.base import BaseTaskBackend
+from django.utils import timezone
+from django.utils.module_loading import autodiscover_modules
+
+from ...client import Admin, KafkaConfigurationError
+from ...client.arguments import CommonArguments, checked_values
+from ..connection import Connection
+
+# Django creates a backend for each thread and each async request. Those with the same options share a connection.
+_connections: Final[dict[str, Connection]] = {}
+
+
+class KlammBackend(BaseTaskBackend):
+    """Keeps each queue of Django in a queue of Klamm. Its `OPTIONS` are the arguments of `Connection`."""
+
+    supports_defer = supports_async_task = True
+
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        self.connection = _connections.setdefault(repr(self.options), Connection(**self.options))
+
+    @property
+    def supports_get_result(self) -> bool:
+        """True if the app for results is installed."""
+        return bool(apps.is_installed("klamm.tasks.django.results"))
+
+    def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
+        """Returns when the brokers have stored the task. :raises KafkaError: it may or may not be stored"""
+        self.validate_task(task)
+        now = timezone.now()
+        result = self._new_result(task, str(uuid.uuid4()), args, kwargs, now)
+        self.store(result)  # before the send, so that it cannot overwrite what a worker has stored
+        at = task.run_after.astimezone(UTC) if task.run_after and task.run_after.timestamp() > now.timestamp() else None
+        self.connection.send(task.queue_name, encode(result).encode(), at=at)
+        signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> TaskResult:
+        """:raises TaskResultDoesNotExist: there is no such result, or it was pruned"""
+        if not self.supports_get_result:
+            raise NotImplementedError('To store results, add "klamm.tasks.django.results" to INSTALLED_APPS.')
+        return apps.get_model("klamm_results.StoredResult").load(self, result_id)
+
+    def store(self, result: TaskResult) -> None:
+        """Writes a result to the database, if results are stored."""
+        if self.supports_get_result:
+            apps.get_model("klamm_results.StoredResult").store(result)
+
+    def decode(self, queue: str, message: str | bytes) -> TaskResult:
+        """The reverse of `encode`. :raises LookupError: the task is unknown. Other errors mean that it is malformed"""
+        match fields := json.loads(message):
+            case {"id": str(key), "task": str(path), "args": list(args), "kwargs": dict(kwargs)} if len(key) <= 64:
+                run_after, enqueued_at = parse_time(fields.get("run_after")), parse_time(fields.get("enqueued_at"))
+                task = _find_task(path).using(backend=self.alias, queue_name=queue, run_after=run_after, priority=0)
+                return self._new_result(task, key, args, kwargs, enqueued_at)
+        raise ValueError("it must be an object with id (up to 64 characters), task, args and kwargs")
+
+    def check(self, **kwargs: Any) -> Iterator[checks.Error]:
+        """Checks the names of options and queues, without connecting."""
+        arguments = {name: value for name, value in self.options.items() if name not in ("prefix", "queue_options")}
+        try:
+            checked_values("KlammBackend", CommonArguments, arguments)
+            inspect.signature(Admin.ensure_queue).bind(None, "", topics=(), **self.options.get("queue_options", {}))
+            for queue in self.queues:
+                self.connection.topic(queue)
+        except (KafkaConfigurationError, TypeError) as error:
+            yield checks.Error(f"TASKS[{self.alias!r}] is not valid: {error}", id="klamm.E001")
+
+    def _new_result(self, task: Task, key: str, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
+        return TaskResult(
+            task=task, id=key, args=args, kwargs=kwargs, backend=self.alias, status=TaskResultStatus.READY, errors=[],
+            worker_ids=[], enqueued_at=enqueued_at, started_at=None, last_attempted_at=None, finished_at=None,
+        )  # fmt: skip
+
+
+def encode(result: TaskResult) -> str:
+    """Returns the value of a task's record."""
+    fields = {"id": result.id, "task": result.task.module_path, "args": result.args, "kwargs": result.kwargs}
+    return json.dumps({**fields, "enqueued_at": result.enqueued_at, "run_after": result.task.run_after}, default=str)
+
+
+def parse_time(text: str | None) -> datetime | None:
+    return None if text is None else datetime.fromisoformat(text)
+
+
+def update(result: TaskResult, **changes: Any) -> None:
+    """Changes a frozen result, as Django's own backends do."""
+    for name, value in changes.items():
+        object.__setattr__(result, name, value)
+
+
+@functools.cache
+def import_tasks() -> None:
+    """Imports the module `tasks` of each app, and the URLconf with its views."""
+    autodiscover_modules("tasks")
+    if getattr(settings, "ROOT_URLCONF", None):
+        import_module(settings.ROOT_URLCONF)
+
+
+def _find_task(path: str) -> Task:
+    """Whoever can write a record chooses the path. An import would run any module for them, and `getattr` or
+    `isinstance` could evaluate a lazy object, so this uses none of them.
+    """
+    import_tasks()
+    module, _, name = path.rpartition(".")
+    found = vars(sys.modules[module]).get(name) if sys.modules.get(module) else None
+    if not issubclass(type(found), Task):
+        raise LookupError(f"unknown task {path!r}; define or import it in the tasks.py of an installed app")
+    return found

@@ -1,0 +1,1 @@
+"""The optional app that stores the results of tasks in the database."""

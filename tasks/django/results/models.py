@@ -1,0 +1,45 @@
+"""The table of results."""
+
+import json
+from dataclasses import asdict
+from datetime import timedelta
+
+from django.db import models
+from django.tasks import TaskResult, TaskResultStatus
+from django.tasks.base import TaskError
+from django.tasks.exceptions import TaskResultDoesNotExist
+from django.utils import timezone
+
+from ..backend import KlammBackend, encode, parse_time, update
+
+_TIMES = ("started_at", "last_attempted_at", "finished_at")
+
+
+class StoredResult(models.Model):
+    """The latest state of a task. Its JSON is text, because JSON columns refuse some values, such as NaN."""
+
+    id = models.CharField(primary_key=True, max_length=64)
+    used_at = models.DateTimeField(db_index=True)  # its last change, or its `run_after` if that is later
+    data = models.TextField()
+
+    @classmethod
+    def store(cls, result: TaskResult) -> None:
+        data = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", "_return_value")}
+        data |= {"errors": [*map(asdict, result.errors)], "queue": result.task.queue_name, "message": encode(result)}
+        now = timezone.now()
+        cls(result.id, max(now, result.task.run_after or now), json.dumps(data, default=str)).save()
+
+    @classmethod
+    def load(cls, backend: KlammBackend, result_id: str) -> TaskResult:
+        if (row := cls.objects.filter(id=result_id).first()) is None:
+            raise TaskResultDoesNotExist(result_id)
+        data = json.loads(row.data)
+        result = backend.decode(data.pop("queue"), data.pop("message"))
+        data |= {"status": TaskResultStatus(data["status"]), "errors": [TaskError(**each) for each in data["errors"]]}
+        update(result, **data | {name: parse_time(data[name]) for name in _TIMES})
+        return result
+
+    @classmethod
+    def prune(cls, days: float) -> int:
+        """Deletes the results that have not changed for this long since they were due, and returns their number."""
+        return int(cls.objects.filter(used_at__lt=timezone.now() - timedelta(days=days)).delete()[0])

@@ -1,0 +1,118 @@
+"""Takes jobs from queues, and runs their tasks."""
+
+import os
+import socket
+import traceback
+from asyncio import CancelledError
+from collections.abc import Collection
+from contextlib import ExitStack, suppress
+
+from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals, task_backends
+from django.tasks.base import TaskError
+from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist
+from django.utils import timezone
+from django.utils.json import normalize_json
+
+from ...client import Job
+from .backend import KlammBackend, import_tasks, update
+
+
+class Postpone(Exception):
+    """A task raises `Postpone(delay)`, with seconds or a `timedelta`, to run again later. That costs no attempt."""
+
+
+class Reject(Exception):
+    """A task raises this to become a dead letter without further attempts. The message is the reason."""
+
+
+def run_due_tasks(*queues: str, backend: str = "default") -> list[TaskResult]:
+    """For tests: runs tasks in this thread until none is due or running, by default those of all queues.
+
+    Returns a result for each attempt. Like Django's test client, it leaves the connections to databases open.
+    """
+    with ExitStack() as stack:
+        worker, results = Worker(backend, queues, stack), []
+        while not worker.is_idle():
+            for queue, consumer in worker.consumers.items():
+                while job := consumer.poll(20):
+                    results.append(worker.run(queue, job))
+    return [each for each in results if each is not None]
+
+
+class Worker:
+    """A member of each queue's group, until `stack` is closed. Several threads may use it."""
+
+    def __init__(self, alias: str, queues: Collection[str], stack: ExitStack) -> None:
+        backend = self._backend = task_backends[alias]
+        if not isinstance(backend, KlammBackend):
+            raise InvalidTaskBackend(f"the BACKEND of TASKS[{alias!r}] is not klamm.tasks.django.KlammBackend")
+        if not (names := set(queues or backend.queues)) or not names <= (backend.queues or names):
+            raise InvalidTaskBackend(f"name queues that TASKS[{alias!r}] allows; its QUEUES: {sorted(backend.queues)}")
+        import_tasks()
+        connection, enter = backend.connection, stack.enter_context
+        self._id, self._admin = f"{socket.gethostname()}:{os.getpid()}", enter(connection.admin())
+        self.consumers = {name: enter(connection.consumer(name, suppress=Exception)) for name in sorted(names)}
+
+    def is_idle(self) -> bool:
+        """True if no job is due or running. It looks twice, because a task may enqueue another in the meantime."""
+        groups = [self._backend.connection.topic(queue) for queue in self.consumers]
+        first, second = ([self._admin.list_share_group_offsets(group) for group in groups] for _ in range(2))
+        partitions = [each for group in first for each in group.values()]
+        return first == second and not any(each.lag is None or each.waiting or each.in_work for each in partitions)
+
+    def run(self, queue: str, job: Job) -> TaskResult | None:
+        """Gives a job its outcome, and returns the result of the attempt if there is one."""
+        result = None
+        with job:  # after an exception, it logs that and releases the job
+            try:
+                result = self._backend.decode(queue, job.value)
+            except (ValueError, TypeError, RecursionError, InvalidTask) as error:
+                job.reject(f"not a task of Django: {error}")
+                raise
+            with suppress(NotImplementedError, TaskResultDoesNotExist):
+                result.refresh()
+            if result.status != TaskResultStatus.SUCCESSFUL:  # otherwise only its acknowledgement was lost
+                self._attempt(job, result)
+        return result
+
+    def _attempt(self, job: Job, result: TaskResult) -> None:
+        # Django counts attempts by these ids. Those of earlier workers are known only if results are stored.
+        ids = [*(result.worker_ids + [""] * job.delivery_count)[: job.delivery_count - 1], self._id]
+        now = timezone.now()
+        update(result, worker_ids=ids, started_at=result.started_at or now, last_attempted_at=now, finished_at=None)
+        update(result, status=TaskResultStatus.RUNNING)
+        self._backend.store(result)
+        try:
+            signals.task_started.send(type(self._backend), task_result=result)
+            update(result, _return_value=_call(result))
+        except Postpone as postponed:
+            self._finish(result, TaskResultStatus.READY)
+            job.release(delay=postponed.args[0])
+        except Exception as error:
+            path = f"{type(error).__module__}.{type(error).__qualname__}"
+            result.errors.append(TaskError(exception_class_path=path, traceback=traceback.format_exc()))
+            is_final = job.is_last_attempt or isinstance(error, Reject)
+            self._finish(result, TaskResultStatus.FAILED if is_final else TaskResultStatus.READY)
+            if isinstance(error, Reject):
+                job.reject(str(error))
+            raise
+        else:
+            self._finish(result, TaskResultStatus.SUCCESSFUL)
+
+    def _finish(self, result: TaskResult, status: TaskResultStatus) -> None:
+        update(result, status=status, finished_at=None if status == TaskResultStatus.READY else timezone.now())
+        self._backend.store(result)
+        # A receiver that fails must not make a finished task run again.
+        signals.task_finished.send_robust(type(self._backend), task_result=result)
+
+
+def _call(result: TaskResult) -> object:
+    context = [TaskContext(task_result=result)] if result.task.takes_context else []
+    try:
+        value = result.task.call(*context, *result.args, **result.kwargs)
+    except (SystemExit, CancelledError) as error:  # these would end the worker
+        raise RuntimeError(f"the task raised {error!r}") from error
+    try:
+        return normalize_json(value)
+    except (TypeError, ValueError) as error:
+        raise Reject(f"the task has run, but its return value is not JSON: {error}") from error
