@@ -54,7 +54,7 @@ def delay_seconds(delay: float | timedelta | None) -> float:
 
 
 def find_deliver_after(records: bytes, start: int) -> tuple[int, int, bytes]:
-    """Reads the record at `start` in the uncompressed records of a valid batch (see `records/scan.py`).
+    """Reads the record at `start` in the uncompressed records of a batch (see `records/scan.py`).
 
     Returns where its key begins, where the digits of its time begin, and these digits. They are empty if it has no
     valid header.
@@ -64,12 +64,15 @@ def find_deliver_after(records: bytes, start: int) -> tuple[int, int, bytes]:
     for _ in range(2):  # the key and the value
         length, position = read_varint(records, position)
         position += max(length, 0)
-    count, position = read_varint(records, position)
     digits_at, digits = 0, b""
-    for _ in range(count if count <= _HEADERS_MAX else 0):
-        length, name_at = read_varint(records, position)
-        size, position = read_varint(records, name_at + length)
-        if length == len(_NAME) and records.startswith(_NAME, name_at):
-            digits_at, digits = position, records[position : position + size] if size <= _DIGITS_MAX else b""
-        position += max(size, 0)
+    try:
+        count, position = read_varint(records, position)
+        for _ in range(count if count <= _HEADERS_MAX else 0):
+            length, name_at = read_varint(records, position)
+            size, position = read_varint(records, name_at + length)
+            if length == len(_NAME) and records.startswith(_NAME, name_at):
+                digits_at, digits = position, records[position : position + size] if 0 < size <= _DIGITS_MAX else b""
+            position += max(size, 0)
+    except IndexError:  # with record.validation.enable=false, a topic may have got broken headers before it was bound
+        digits = b""
     return key_at, digits_at, digits if digits.isdigit() else b""

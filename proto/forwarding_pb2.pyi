@@ -376,8 +376,11 @@ class ForwardedAppend(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     BATCH_FIELD_NUMBER: _builtins.int
     TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    FLUSH_FIELD_NUMBER: _builtins.int
     batch: _builtins.bytes
     timeout_ms: _builtins.int
+    flush: _builtins.bool
+    """respond only when the batch is on the leader's disk"""
     @_builtins.property
     def partition(self) -> Global___ForwardedPartition: ...
     def __init__(
@@ -386,10 +389,11 @@ class ForwardedAppend(_message.Message):
         partition: Global___ForwardedPartition | None = ...,
         batch: _builtins.bytes = ...,
         timeout_ms: _builtins.int = ...,
+        flush: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "partition", b"partition", "timeout_ms", b"timeout_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "flush", b"flush", "partition", b"partition", "timeout_ms", b"timeout_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -48,6 +48,8 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """a replica takes no records, because its disk has failed a write or a sync"""
     LOG_DIR_FAILED: _ProblemKind.ValueType  # 10
     """one of several log directories of a broker has failed, or is full"""
+    DELAYED_RECORDS_WAIT: _ProblemKind.ValueType  # 11
+    """an inbox or a ladder keeps records that it cannot move on"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
     """a replica must copy its log again, mostly because it has missed tombstones or markers"""
     RECORDS_MISSING: _ProblemKind.ValueType  # 24
@@ -72,8 +74,6 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """tombstones and markers are kept past their time, for a replica that is behind"""
     DEAD_LETTERS_WAIT: _ProblemKind.ValueType  # 57
     """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
-    DELAYED_RECORDS_WAIT: _ProblemKind.ValueType  # 60
-    """an inbox or a ladder keeps records that it cannot move on"""
     JOBS_EXPIRE: _ProblemKind.ValueType  # 58
     """retention has deleted jobs of a share group before they were done, or will soon"""
     OPEN_TO_CLIENTS: _ProblemKind.ValueType  # 61
@@ -121,6 +121,8 @@ LOG_FAILED: ProblemKind.ValueType  # 9
 """a replica takes no records, because its disk has failed a write or a sync"""
 LOG_DIR_FAILED: ProblemKind.ValueType  # 10
 """one of several log directories of a broker has failed, or is full"""
+DELAYED_RECORDS_WAIT: ProblemKind.ValueType  # 11
+"""an inbox or a ladder keeps records that it cannot move on"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
 """a replica must copy its log again, mostly because it has missed tombstones or markers"""
 RECORDS_MISSING: ProblemKind.ValueType  # 24
@@ -145,8 +147,6 @@ COMPACTION_WAITS: ProblemKind.ValueType  # 55
 """tombstones and markers are kept past their time, for a replica that is behind"""
 DEAD_LETTERS_WAIT: ProblemKind.ValueType  # 57
 """a share group keeps rejected or undeliverable records, because their dead letters cannot be written"""
-DELAYED_RECORDS_WAIT: ProblemKind.ValueType  # 60
-"""an inbox or a ladder keeps records that it cannot move on"""
 JOBS_EXPIRE: ProblemKind.ValueType  # 58
 """retention has deleted jobs of a share group before they were done, or will soon"""
 OPEN_TO_CLIENTS: ProblemKind.ValueType  # 61

@@ -1,7 +1,8 @@
 """Moves the records of one partition of an inbox or a ladder, at its leader (rules D1 to D4).
 
-A step reads committed records that have waited, appends them where `ladder.py` says, and then deletes them here. So the
-log start is the only state. In these topics it survives a kill, and a step ends only when all in-sync replicas have it.
+A step reads committed records that have waited, appends them where `ladder.py` says, and deletes them here once their
+copies are on a disk. So the log start is the only state. In these topics it survives a kill, and a step ends only when
+all in-sync replicas have it.
 
 A step goes on if the leadership moves: its deletion is sent to the new leader, which waits a moment before it begins.
 """
@@ -213,8 +214,8 @@ class Mover:
         bytes_max = image.topic_config(target_name(self.topic)).batch_bytes_max
         if len(batch) > bytes_max and len(bodies) > 1:
             raise MessageSizeTooLargeError
-        fitted = await compressed_to_fit(batch, bytes_max)
-        await self._host.forwarder.append(TopicIdPartition(topic.topic_id, number), fitted, self._timeout_ms)
+        to, fitted = TopicIdPartition(topic.topic_id, number), await compressed_to_fit(batch, bytes_max)
+        await self._host.forwarder.append(to, fitted, self._timeout_ms, flush=True)
 
     async def _pause_or_raise(self, route: Route, problem: str) -> None:
         """:raises KafkaError: the step is given up. Whoever leads next repeats it."""

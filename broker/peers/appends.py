@@ -71,13 +71,13 @@ class Appends:
         self._new_producer_id = new_producer_id
         self._producers: OrderedDict[TopicIdPartition, _Producers] = OrderedDict()  # least recently used first
 
-    async def append(self, partition: TopicIdPartition, batch: Buffer, timeout_ms: int) -> int:
+    async def append(self, partition: TopicIdPartition, batch: Buffer, timeout_ms: int, *, flush: bool = False) -> int:
         """See `Forwarder.append`."""
         producers = self._producers.get(partition) or self._producers.setdefault(partition, _Producers())
         self._producers.move_to_end(partition)
         if len(self._producers) > _PARTITIONS_MAX:
             self._producers.popitem(last=False)
-        append = _Append(self._routing, partition, batch, Retries(timeout_ms))
+        append = _Append(self._routing, partition, batch, Retries(timeout_ms), flush)
         async with producers.turns:
             if not append.retries.left_ms:
                 raise OperationNotAttemptedError("the time was up while earlier appends to the partition waited")
@@ -120,10 +120,11 @@ class Appends:
 class _Append:
     """One batch on its way."""
 
-    def __init__(self, routing: Routing, partition: TopicIdPartition, batch: Buffer, retries: Retries) -> None:
+    def __init__(self, routing: Routing, to: TopicIdPartition, batch: Buffer, retries: Retries, flush: bool) -> None:
         self._routing = routing
+        self._flush = flush
         self._records = bytes(batch[HEADER_SIZE:])
-        self.partition: Final = partition
+        self.partition: Final = to
         self.header: Final = parse_header(batch)
         self.retries: Final = retries
         self.may_be_written = False
@@ -140,6 +141,7 @@ class _Append:
             partition=ForwardedPartition(topic=topic.name, topic_id=topic.topic_id.bytes, partition=number),
             batch=signed_batch(header, self._records),
             timeout_ms=timeout_ms,
+            flush=self._flush,
         )
         try:
             with attempt:

@@ -52,15 +52,16 @@ class Forwarder:
         leader = LeaderRequests(replicas, self.batches)
         self.service.handlers.update(append=leader.append, read=leader.read, wait=leader.wait)
 
-    async def append(self, partition: TopicIdPartition, batch: Buffer, timeout_ms: int) -> int:
+    async def append(self, partition: TopicIdPartition, batch: Buffer, timeout_ms: int, *, flush: bool = False) -> int:
         """Appends one record batch at most once, and returns its first offset when all in-sync replicas have it.
 
-        The producer in the batch's header is replaced. Retriable errors are retried until the time is up.
+        The producer in the batch's header is replaced. Retriable errors are retried until the time is up. With `flush`,
+        the batch is also on the leader's disk by then.
 
         :raises RequestTimedOutError: the batch may have been written, or may still be.
         :raises KafkaError: any other one: it was not written.
         """
-        return await self._appends.append(partition, batch, timeout_ms)
+        return await self._appends.append(partition, batch, timeout_ms, flush=flush)
 
     async def find_topic(self, name: str) -> TopicImage:
         """Waits briefly for a topic that another broker has just created.

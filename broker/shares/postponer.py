@@ -113,7 +113,7 @@ class Postponer:
                 if ladder is not None and bodies and (size_bytes >= STEP_BYTES or offset == last_offset):
                     target = TopicIdPartition(ladder.topic_id, min(level, len(ladder.partitions) - 1))
                     batch = batch_of(list(bodies.values()), context.clock.wall_ms(), RETRY_FLAG)
-                    await context.forwarder.append(target, batch, self._timeout_ms)
+                    await context.forwarder.append(target, batch, self._timeout_ms, flush=True)
                     for copied in bodies:
                         del errors[copied]
                         core.end_postponing(copied, copied, is_copied=True)

@@ -48,47 +48,41 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
         It can be called again at any time. To create them, you also need Write and DescribeConfigs on `topic`.
 
         :raises UnknownTopicOrPartitionError: the topic does not exist
-        :raises InvalidTopicError: an ordinary topic has one of the names, or records wait there for a deleted topic
+        :raises InvalidTopicError: an ordinary topic has one of the names, or a deleted topic has left its own behind
         """
         (target,) = await self.describe_topics([topic])
         for name in (topic + LADDER_SUFFIX, topic + INBOX_SUFFIX):  # producers need only the inbox, so it comes last
-            try:
-                (found,) = await self.describe_topics([name])
-            except UnknownTopicOrPartitionError:
-                replicas, count = len(target.partitions[0].replicas), LEVELS if name.endswith(LADDER_SUFFIX) else 1
-                settings = {key: value for key, value in (await _settings(self, name, target)).items() if value}
-                with suppress(TopicAlreadyExistsError):  # somebody else was quicker
-                    await self.create_topics([NewTopic(name, count, replicas, topic_configs=settings | _SEGMENTS)])
-                    continue
-                (found,) = await self.describe_topics([name])
-            if found.delays_for != target.topic_id:
-                await _take_over(self, found, target)
+            found = await find_topic(self, name) or await create_topic(self, await _new_topic(self, name, target))
+            if found is not None and found.delays_for != target.topic_id:
+                ordinary = "is an ordinary topic: delete it, or set the queue up without delays"
+                left = f"belongs to a topic that was deleted: delete it too, or give it {BINDING}={target.topic_id}"
+                raise InvalidTopicError(
+                    f"{topic!r} needs {name!r} for delays, which {left if found.delays_for else ordinary}"
+                )
 
 
-async def _settings(admin: AsyncDelayAdmin, name: str, target: TopicInfo) -> dict[str, str | None]:
-    resource = ConfigResource(ConfigResourceType.TOPIC, target.name)
-    own = {
-        each.name: each.value for each in (await admin.describe_configs([resource]))[resource] if each.source == "TOPIC"
+async def _new_topic(admin: AsyncDelayAdmin, name: str, target: TopicInfo) -> NewTopic:
+    resource, is_ladder = ConfigResource(ConfigResourceType.TOPIC, target.name), name.endswith(LADDER_SUFFIX)
+    entries, shared = (await admin.describe_configs([resource]))[resource], ("min.insync.replicas", *SIZE_LIMITS)
+    settings = {
+        each.name: each.value for each in entries if each.source == "TOPIC" and each.name in shared and each.value
     }
-    settings = {key: own.get(key) for key in ("min.insync.replicas", *SIZE_LIMITS)}
-    if name.endswith(LADDER_SUFFIX):  # it must keep what it has, even if the limits are lowered
+    if is_ladder:  # it must keep what it has, even if the limits are lowered
         settings |= dict.fromkeys(SIZE_LIMITS, str(RECORD_BATCH_BYTES_MAX))
-    return {**settings, **REQUIRED_SETTINGS, BINDING: str(target.topic_id)}
+    settings |= {**REQUIRED_SETTINGS, **_SEGMENTS, BINDING: str(target.topic_id)}
+    return NewTopic(name, LEVELS if is_ladder else 1, len(target.partitions[0].replicas), topic_configs=settings)
 
 
-async def _take_over(admin: AsyncDelayAdmin, found: TopicInfo, target: TopicInfo) -> None:
-    """Binds what a deleted topic of the same name has left, if it is empty. Brokers refuse new records for it."""
-    if found.delays_for is None:
-        raise InvalidTopicError(
-            f"the delays of {target.name!r} need the name of the ordinary topic {found.name!r}: delete it, or set the "
-            "queue up without delays"
-        )
-    names = [(found.name, each.partition) for each in found.partitions]
-    starts, ends = [await admin.list_offsets(dict.fromkeys(names, which)) for which in (EARLIEST, LATEST)]
-    if any((start and start.offset) != ((end := ends[name]) and end.offset) for name, start in starts.items()):
-        raise InvalidTopicError(
-            f"{found.name!r} has delayed records for a topic {target.name!r} that was deleted. Delete it too, or give "
-            f"it {BINDING}={target.topic_id} to deliver them to the new topic"
-        )
-    settings = await _settings(admin, found.name, target)
-    await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, found.name, settings)])
+async def find_topic(admin: AsyncDelayAdmin, name: str) -> TopicInfo | None:
+    """Returns None if there is no such topic."""
+    with suppress(UnknownTopicOrPartitionError):
+        return (await admin.describe_topics([name]))[0]
+    return None
+
+
+async def create_topic(admin: AsyncDelayAdmin, topic: NewTopic) -> TopicInfo | None:
+    """Returns the topic only if somebody else was quicker. Either way, the broker that answers then knows it."""
+    with suppress(TopicAlreadyExistsError):
+        await admin.create_topics([topic])
+        return None
+    return (await admin.describe_topics([topic.name]))[0]

@@ -14,13 +14,12 @@ from ...proto.errors import (
     GroupIdNotFoundError,
     InvalidConfigurationError,
     KafkaError,
-    TopicAlreadyExistsError,
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
 from ..structs import ConfigResource, ConfigResourceType, NewTopic
-from .delay_setup import AsyncDelayAdmin
+from .delay_setup import AsyncDelayAdmin, create_topic, find_topic
 
 logger = logging.getLogger(__name__)
 
@@ -112,7 +111,7 @@ async def _ensure(
         entries = (await admin.describe_configs([group]))[group]
         begun = await _topics_of(admin, name)
     except GroupAuthorizationFailedError:
-        if not all([await _exists(admin, topic) for topic in topics or [name]]):
+        if not all([await find_topic(admin, topic) for topic in topics or [name]]):
             raise
         if given:
             logger.warning("queue_settings_not_checked queue=%r: the user may not see the group's settings", name)
@@ -129,8 +128,8 @@ async def _ensure(
         checked = ConfigResource(group.resource_type, name, {**changes, DEAD_LETTER_TOPIC: ""})
         await admin.alter_configs([checked], validate_only=True)
     for topic in topics:
-        if not await _exists(admin, topic):
-            await _create(admin, NewTopic(topic, partitions, topic_configs=_JOB_TOPIC))
+        if not await find_topic(admin, topic):
+            await create_topic(admin, NewTopic(topic, partitions, topic_configs=_JOB_TOPIC))
     if DEAD_LETTER_TOPIC in changes and dead_letters:
         is_new = await _ensure_dead_letters(admin, dead_letters, topics, enable=True)
     elif dead_letters:
@@ -163,7 +162,7 @@ async def _topics_of(admin: AsyncQueueAdmin, name: str) -> set[str]:
 
 async def _ensure_dead_letters(admin: AsyncQueueAdmin, name: str, sources: list[str], *, enable: bool) -> bool:
     """Returns True if it has created the topic. A new one takes the largest records of the sources."""
-    if await _exists(admin, name):
+    if await find_topic(admin, name):
         if enable:
             topic = ConfigResource(ConfigResourceType.TOPIC, name, {TAKES_DEAD_LETTERS: "true"})
             with suppress(TopicAuthorizationFailedError):  # if it needs the setting, the brokers will say so
@@ -173,20 +172,4 @@ async def _ensure_dead_letters(admin: AsyncQueueAdmin, name: str, sources: list[
     found = await admin.describe_configs(ConfigResource(ConfigResourceType.TOPIC, each) for each in sources)
     size = max(int(each.value) for entries in found.values() for each in entries if each.name == _BATCH_BYTES)
     configs = {**_DEAD_LETTERS, _BATCH_BYTES: str(min(size + _HEADERS_BYTES, RECORD_BATCH_BYTES_MAX))}
-    return await _create(admin, NewTopic(name, 1, replicas, topic_configs=configs))
-
-
-async def _exists(admin: AsyncQueueAdmin, topic: str) -> bool:
-    try:
-        return bool(await admin.describe_topics([topic]))
-    except UnknownTopicOrPartitionError:
-        return False
-
-
-async def _create(admin: AsyncQueueAdmin, topic: NewTopic) -> bool:
-    """Returns False if somebody else was quicker. Either way, the broker that answers then knows the topic."""
-    try:
-        return bool(await admin.create_topics([topic]))
-    except TopicAlreadyExistsError:
-        await admin.describe_topics([topic.name])
-        return False
+    return not await create_topic(admin, NewTopic(name, 1, replicas, topic_configs=configs))

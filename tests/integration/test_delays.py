@@ -11,11 +11,16 @@ from typing import Any
 from uuid import uuid4
 
 import confluent_kafka
+import grpc
 import pytest
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroSerializer
+from harness.plain_records import PlainClient
 from harness.samples import run_python, run_shell, sample
 from harness.waiting import wait_for
 from klamm.client import Admin, AsyncProducer, ConfigResource, KafkaError, NewTopic, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
+from klamm.proto import records_pb2 as pb
 from klamm.proto.errors import InvalidRecordError, InvalidTopicError, TopicAuthorizationFailedError
 from klamm.testing import Kit
 
@@ -102,6 +107,28 @@ def test_a_worker_cannot_delay_a_job_of_a_topic_without_a_ladder(klamm: Kit) -> 
             worker.flush()
 
 
+@pytest.mark.full
+@pytest.mark.klamm_allow_warnings("refused_records")
+def test_the_command_publish_and_a_serializer_of_the_registry_send_delayed_records(klamm: Kit, tmp_path: Path) -> None:
+    due = datetime.now(UTC) + timedelta(hours=1)
+    run_shell(f"klamm queues setup mails\necho at | klamm produce mails --at {due:%Y-%m-%dT%H:%M:%S}Z", tmp_path)
+    with PlainClient(klamm.grpc_bootstrap_servers.split(",")[0]) as client:
+        header = pb.Header(key="deliverAfter", value=b"%d" % (due.timestamp() * 1000))
+        client.publish("mails.delayed", pb.NewRecord(value=b"published", headers=[header]))
+        with pytest.raises(grpc.RpcError, match="deliverAfter"):
+            client.publish("mails.delayed", pb.NewRecord(value=b"without a time"))
+        with pytest.raises(grpc.RpcError, match="Only brokers"):
+            client.publish("mails.ladder", pb.NewRecord(headers=[header]))
+    with SchemaRegistryClient({"url": klamm.registry_url}) as registry:
+        with Producer(value_serializer=AvroSerializer(registry, '"string"')) as producer:
+            producer.send("mails", "avro", at=due).get()
+        assert registry.get_subjects() == ["mails-value"]
+    klamm.time.advance(minutes=58)
+    assert not values(klamm)
+    klamm.time.advance(minutes=2)
+    assert len(values(klamm) - {b"at", b"published"}) == 1 and len(values(klamm)) == 3
+
+
 @pytest.mark.klamm_allow_warnings("refused_records")
 def test_what_cannot_be_delivered_is_refused(klamm: Kit) -> None:
     with Admin() as admin, Producer() as producer:
@@ -124,13 +151,14 @@ def test_what_cannot_be_delivered_is_refused(klamm: Kit) -> None:
             producer.send("mails.ladder", b"", headers=[("deliverAfter", b"1")]).get()
 
         admin.delete_topics(["mails"])
-        admin.ensure_queue("mails", topics=["mails"])  # nothing waits, so the new topic takes inbox and ladder over
+        with pytest.raises(InvalidTopicError, match="delete it too"):
+            admin.ensure_queue("mails", topics=["mails"])
+        binding = {"delay.topic.id": str(admin.describe_topics(["mails"])[0].topic_id)}
+        admin.alter_configs([ConfigResource("topic", name, binding) for name in ("mails.ladder", "mails.delayed")])
         klamm.time.advance(seconds=1)  # all brokers have the metadata
         producer.send("mails", b"old", delay=3600).get()
         admin.delete_topics(["mails"])
-        klamm.wait_until(lambda: "was deleted" in str(admin.describe_cluster().problems))
-        with pytest.raises(InvalidTopicError, match="was deleted"):
-            admin.ensure_queue("mails", topics=["mails"])
+        klamm.wait_until(lambda: "was deleted" in str(admin.describe_cluster().problems.faults))
 
 
 def test_write_on_the_topic_covers_its_inbox_and_nothing_else_does(secure_cluster: LocalCluster) -> None:

@@ -11,6 +11,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack
+from itertools import islice
 from pathlib import Path
 
 import confluent_kafka
@@ -206,6 +207,21 @@ def test_a_share_group_takes_jobs_from_all_workers(nodes: Nodes) -> None:
             job.accept().get()
             done.append(int(job.value))
     assert sorted(done) == list(range(PARTITIONS))
+
+
+@pytest.mark.full
+def test_delayed_records_pass_through_workers(nodes: Nodes) -> None:
+    with Admin(bootstrap_servers=nodes.servers) as admin, Producer(bootstrap_servers=nodes.servers) as producer:
+        admin.ensure_queue("later", partitions=PARTITIONS)
+        for number in range(30):
+            producer.send("later", b"%d" % number, key=b"%d" % number, delay=0.5)
+    with Consumer(
+        "later", bootstrap_servers=nodes.servers, auto_offset_reset="earliest", consumer_timeout_ms=60_000
+    ) as consumer:
+        arrived = list(islice(consumer, 30))
+    assert sorted(int(each.value) for each in arrived) == list(range(30))
+    assert all(each.timestamp >= int(dict(each.headers)["deliverAfter"]) for each in arrived)
+    assert {each.partition for each in arrived} == set(range(PARTITIONS))
 
 
 @pytest.mark.full

@@ -28,13 +28,19 @@ class DelayOracle:
         world.hooks.around(Mover, "_finish", self._finish)
 
     def _append(
-        self, append: Callable[..., Any], forwarder: Forwarder, to: TopicIdPartition, batch: bytes, *more: Any
+        self,
+        append: Callable[..., Any],
+        forwarder: Forwarder,
+        to: TopicIdPartition,
+        batch: bytes,
+        *more: Any,
+        **named: Any,
     ) -> Any:
         world = self._world
         for record in read_batch(bytes(batch)) if world.image.topic_names[to.topic_id] == JOBS else ():
             if record.value and record.value.startswith(b"delayed") and int(record.value.split()[1]) > world.wall_ms:
                 world.report("D1", f"{record.value!r} was delivered at {world.wall_ms}")
-        return append(forwarder, to, batch, *more)
+        return append(forwarder, to, batch, *more, **named)
 
     def _read(self, move: Callable[..., Any], mover: Mover, route: Any, outcome: Any, offset: int) -> Any:
         """Only a leader that was replaced, and has not heard of it, may read what a finished step has moved."""

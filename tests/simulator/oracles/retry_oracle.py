@@ -50,13 +50,19 @@ class RetryOracle:
         world.hooks.around(LedPartition, "acknowledge", self._acknowledge)
 
     async def _append(
-        self, append: Callable[..., Awaitable[int]], forwarder: Forwarder, to: TopicIdPartition, batch: bytes, ms: int
+        self,
+        append: Callable[..., Awaitable[int]],
+        forwarder: Forwarder,
+        to: TopicIdPartition,
+        batch: bytes,
+        ms: int,
+        **named: bool,
     ) -> int:
         world, names = self._world, [_name(each.value, each.headers) for each in read_batch(bytes(batch))]
         for name in names if world.image.topic_names[to.topic_id] == JOBS else ():
             if name[1] and not any(due_ms <= world.now_ms for due_ms, _ in self._releases[name]):
                 world.report("D5", f"{name} came back at {world.now_ms}: {self._releases[name]}")
-        offset = await append(forwarder, to, batch, ms)
+        offset = await append(forwarder, to, batch, ms, **named)
         self._in_ladder.update(names)
         return offset
 

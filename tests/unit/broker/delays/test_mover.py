@@ -10,8 +10,10 @@ from harness.ladder import ladder_of
 from harness.share_leader import ShareLeader, with_share_leader
 from klamm.broker.delays import mover
 from klamm.broker.delays.ladder import batch_of, body_of, level_for, wait_left_ms
+from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.delays import BINDING, DELAY_MS_MAX, REQUIRED_SETTINGS
 from klamm.proto.errors import ErrorCode
+from klamm.proto.problems import is_fault
 from klamm.proto.records.codec import read_batch
 
 pytestmark = pytest.mark.slow
@@ -67,6 +69,31 @@ async def test_a_batch_that_fitted_only_when_compressed_arrives_in_bounded_steps
 
 
 @with_share_leader()
+async def test_d2_a_record_is_deleted_only_when_its_copy_is_on_disk(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        await ladder.send((b"a", b"now", 0), (b"a", b"later", DAY_MS))
+        await ladder.until(lambda: not ladder.records("t.delayed", 0))
+        logs = [ladder.replicas.partitions.by_name[name].log for name in (("t", 0), ("t.ladder", 8))]
+        assert [log.flusher.recovery_point for log in logs] == [1, 1]
+
+
+@with_share_leader(validates_records=False)
+async def test_broken_headers_from_before_the_binding_do_not_stop_the_broker(leader: ShareLeader) -> None:
+    async with ladder_of(leader) as ladder:
+        settings: dict[str, Any] = dict(ladder.cluster.image.topic_overrides("t.delayed"))
+        ladder.cluster.delete_topic("t.delayed")
+        ladder.cluster.create_topic("t.delayed", assignments=[[1]])
+        await ladder.replay()
+        batch = batch_of([b"\x02a\x02v\x02"], leader.wall_ms())  # it counts one header, and has none
+        await ladder.replicas.appender.produce([PartitionProduce("t.delayed", None, 0, None, batch)], -1, 1_000)
+        ladder.cluster.configure("t.delayed", **settings)
+        await ladder.replay()
+        await ladder.until(
+            lambda: leader.broker.failures or ladder.replicas.partitions.by_name["t", 0].log.log_end_offset
+        )
+
+
+@with_share_leader()
 async def test_d2_a_record_that_the_topic_refuses_waits_alone_and_is_reported(leader: ShareLeader) -> None:
     async with ladder_of(leader) as ladder:
         large = os.urandom(2_000)
@@ -98,6 +125,7 @@ async def test_d2_records_wait_if_their_topic_is_replaced_until_an_operator_deci
         binding = {BINDING: str(leader.partition().topic_id)}
         await ladder.until(lambda: f"{BINDING}={binding[BINDING]}" in ladder.problems())
         assert not ladder.records("t", 0)
+        assert all(is_fault(each.kind) for each in ladder.replicas.partitions.problems.current())
         ladder.cluster.configure("t.ladder", **binding)
         await ladder.replay()
         await ladder.until(lambda: ladder.records("t", 0) and not ladder.problems())
