@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -25,9 +24,8 @@ from ..cluster.topic_config import CLUSTER_CONFIG_KEYS
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, NONE_ID
 from ..proto.problems_pb2 import ProblemKind
-from ..transport.tls.certificates import TlsFiles, look_at_all
+from ..transport.tls.certificates import look_at_all
 from .config import BROKER_DEFINITION, BrokerConfig
-from .listeners import ListenerSecurity
 
 logger = logging.getLogger(__name__)
 
@@ -175,7 +173,7 @@ def with_settings(static: BrokerConfig, settings: Mapping[str, str]) -> BrokerCo
     kafka = config.kafka
     if _PER_IP in settings and kafka is not None and not (kafka.connections_per_ip_max or kafka.per_ip_overrides):
         raise KafkaConfigurationError(f"{_PER_IP}=0 would lock out all clients; set {_PER_IP}.overrides, too")
-    if _without_stores(config.grpc_security) != _without_stores(static.grpc_security):
+    if config.grpc_security.without_stores() != static.grpc_security.without_stores():
         raise KafkaConfigurationError(
             f"of the listener {GRPC_LISTENER}, only the key store and the trust store can change without a restart; to "
             "change another listener alone, write listener.name.<name>. before the setting"
@@ -208,11 +206,6 @@ def _is_file(path: str) -> bool:
         return Path(path).is_file()
     except OSError:
         return False
-
-
-def _without_stores(security: ListenerSecurity) -> tuple[object, ...]:
-    tls = security.tls
-    return None if tls is None else replace(tls, files=TlsFiles()), security.sasl
 
 
 def _differing(one: Mapping[str, str], other: Mapping[str, str]) -> list[str]:

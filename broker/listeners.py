@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Final
 
 from ..cluster.security.principal_rules import DEFAULT_RULES, PrincipalRule
@@ -32,6 +32,7 @@ from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork
+from ..transport.tls.certificates import TlsFiles
 from .host_limits import OVERRIDES, limits_by_address, parse_overrides
 from .security.sasl.config import ENABLED_MECHANISMS, MECHANISMS, MechanismConfig, OAuthConfig, SaslConfig, sasl_config
 
@@ -55,6 +56,10 @@ class ListenerSecurity:
     _: KW_ONLY
     principal_rules: tuple[PrincipalRule, ...] = derived_from(PrincipalConfig, default_factory=lambda: DEFAULT_RULES)
     sasl: SaslConfig | None = derived_from(SaslConfig, default_factory=lambda: None)
+
+    def without_stores(self) -> ListenerSecurity:
+        """Returns these settings without the key store and the trust store, to compare them."""
+        return replace(self, tls=self.tls and replace(self.tls, files=TlsFiles()))
 
 
 @dataclass(frozen=True, slots=True)

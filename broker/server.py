@@ -390,10 +390,8 @@ class BrokerServer:
             )
         for each in () if config.kafka is None else config.kafka.listeners:
             endpoints[each.name] = _endpoint(each.advertised or each.listen, self._kafka_ports[each.name])
-            is_plain = not any(way.tls or way.sasl for way in (each.security, config.grpc_security))
-            # In a test cluster, all requests of the SDK come the same way, so that each run of a test is like the last.
-            if is_plain and endpoints[each.name].host == endpoints[GRPC_LISTENER].host and self._faults is None:
-                components.service.kafka_port = components.service.kafka_port or endpoints[each.name].port
+        if self._faults is None:  # in a test cluster, all requests come the same way, so that each run is like the last
+            components.service.ports = {name: each.port for name, each in endpoints.items()}
         registration = Registration(
             broker_id=config.node_id,
             incarnation_id=uuid.uuid4().bytes,

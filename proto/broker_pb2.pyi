@@ -280,7 +280,7 @@ class ProduceResponse(_message.Message):
     not carried out: log in again, and send them on a new stream.
     """
     kafka_port: _builtins.int
-    """The port of a Kafka listener at the same advertised host, if neither listener has TLS or logins; otherwise 0. A single
+    """The port of a Kafka listener at the same advertised host, with the same security settings; otherwise 0. A single
     small request costs less there.
     """
     @_builtins.property

@@ -40,7 +40,7 @@ from ..structs import BrokerAddress
 from .partition_queue import PartitionQueue
 from .produce_message import produce_messages
 from .producer_batch import ProducerBatch
-from .shortcut import Shortcut
+from .shortcut import IDLE_S, Shortcut
 
 logger = logging.getLogger(__name__)
 
@@ -53,8 +53,6 @@ _LONE_REQUESTS_MIN: Final = 5
 and one that sends more needs several requests in flight.
 """
 _LONE_BYTES_MAX: Final = 65_536
-_SHORTCUT_IDLE_S: Final = 30.0
-"""A shortcut that was not used for this long is replaced: it has failed, or a firewall may have forgotten it."""
 
 
 class SentBatch(NamedTuple):
@@ -90,6 +88,7 @@ class ProduceStream:
         channels: Channels,
         clock: SystemClock,
         *,
+        cluster_id: str,
         on_response: OnResponse,
         on_broken: OnBroken,
         on_writable: Callable[[], None],
@@ -101,6 +100,7 @@ class ProduceStream:
         self.login_error: KafkaError | None = None  # why no stream can be opened
         self._channels = channels
         self._clock = clock
+        self._cluster_id = cluster_id
         self._on_response = on_response
         self._on_broken = on_broken
         self._on_writable = on_writable
@@ -117,7 +117,7 @@ class ProduceStream:
         self._kafka_port = 0  # as the broker has named it on the open call
         self._lone_requests = 0
         self._shortcut: Shortcut | None = None
-        self._shortcut_used_at_s = 0.0
+        self._sent_at_s = 0.0
 
     @property
     def oldest_sent_at_ms(self) -> int | None:
@@ -185,18 +185,15 @@ class ProduceStream:
         batch, now_s = batches[0].batch, self._now_s()
         is_lone = not self._requests and len(batches) == batch.record_count == batch.attempts == 1
         is_lone = is_lone and batch.base_sequence >= 0 and batch.size_bytes <= _LONE_BYTES_MAX
-        self._lone_requests = self._lone_requests + 1 if is_lone else 0
-        if self._shortcut is not None and not self._requests and now_s - self._shortcut_used_at_s > _SHORTCUT_IDLE_S:
-            self._shortcut.close()
-            self._shortcut, self._lone_requests = None, 0
+        self._lone_requests = self._lone_requests + 1 if is_lone and now_s - self._sent_at_s < IDLE_S else 0
+        self._sent_at_s = now_s
         if self._lone_requests < _LONE_REQUESTS_MIN:
             return None
-        if self._shortcut is None:
-            self._shortcut = Shortcut(self._channels.client_id, self._answered_alone, self.break_off)
-            self._start(self._shortcut.open(address.host, self._kafka_port))
-        elif not self._shortcut.is_open:
-            return None
-        self._shortcut_used_at_s = now_s
+        if self._shortcut is None or now_s >= self._shortcut.replace_at_s:
+            if self._shortcut is not None:
+                self._shortcut.close()
+            self._shortcut = Shortcut(self._channels, self._answered_alone, self.break_off)
+            self._shortcut.opening = self._start(self._shortcut.open(address.host, self._kafka_port, self._cluster_id))
         return self._shortcut if self._shortcut.is_open else None
 
     def break_off(self, error: KafkaError) -> None:
@@ -297,7 +294,7 @@ class ProduceStream:
         error: KafkaError | None = None
         try:
             while (response := await call.read()) is not grpc.aio.EOF:
-                if call is self._call and self._channels.is_plain:
+                if call is self._call and self._channels.allows_shortcut:
                     self._kafka_port = response.kafka_port
                 self._answered(call, response)
             status = await call.code()
@@ -318,7 +315,9 @@ class ProduceStream:
         if response.login_has_ended:
             address = self.address
             self._end_call()
-            if self._requests and address is not None:
+            if not all(sent.messages for sent in self._requests.values()):  # the shortcut's may have been carried out
+                self.break_off(NetworkError("the login has ended"))
+            elif self._requests and address is not None:
                 self._open_after_login(address)
             else:
                 self._on_writable()

@@ -16,7 +16,9 @@ from kio.schema.produce.v13 import request as asked
 from kio.schema.produce.v13 import response as told
 from kio.serial import entity_reader, entity_writer
 from klamm.client import AsyncProducer
-from klamm.client.produce import produce_stream
+from klamm.client.network.transport import Channels
+from klamm.client.produce import produce_stream, shortcut
+from klamm.client.security import Security
 from klamm.proto import broker_pb2 as pb
 from klamm.proto.errors import ErrorCode, IllegalStateError, InvalidRecordError
 
@@ -33,6 +35,8 @@ class Scene:
         self.leader: FakeBroker = cluster.brokers[0]
         self.requests = self.connections = self.open_connections = self.sent = 0
         self.instead: bytes | None = None  # of the next response
+        self.cluster_id, self.throttle_ms = cluster.cluster_id, 0
+        self.stranger: Callable[[bytes], bytes | None] | None = None  # answers all requests; None closes
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
@@ -51,7 +55,11 @@ class Scene:
             writer.close()
 
     async def _respond(self, frame: bytes) -> bytes | None:
-        self.requests += 1
+        self.requests += frame.startswith(bytes(2))
+        if self.stranger is not None:
+            return self.stranger(frame)
+        if not frame.startswith(bytes(2)):  # ApiVersions or Metadata
+            return (8 + len(self.cluster_id)).to_bytes(4) + len(self.cluster_id).to_bytes(8) + self.cluster_id.encode()
         header, size = entity_reader(asked.ProduceRequest.__header_schema__)(frame, 0)
         request, rest = entity_reader(asked.ProduceRequest)(frame, size)
         assert (header.client_id, request.acks, size + rest) == ("klamm", -1, len(frame))
@@ -76,7 +84,8 @@ class Scene:
         body = io.BytesIO()
         body.write(bytes(5))
         entity_writer(told.ProduceResponse)(
-            body, told.ProduceResponse(responses=topics, throttle_time=datetime.timedelta())
+            body,
+            told.ProduceResponse(responses=topics, throttle_time=datetime.timedelta(milliseconds=self.throttle_ms)),
         )
         instead, self.instead = self.instead, None
         return instead or body.tell().to_bytes(4) + body.getvalue()
@@ -218,7 +227,7 @@ def test_an_idle_connection_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None
     async def body(scene: Scene) -> None:
         await scene.reach_the_port()
         with monkeypatch.context() as patch:
-            patch.setattr(produce_stream, "_SHORTCUT_IDLE_S", -1)
+            patch.setattr(shortcut, "IDLE_S", -1)
             await scene.send_alone()
         await scene.reach_the_port()
         assert (scene.connections, scene.open_connections) == (2, 1)
@@ -238,3 +247,68 @@ def test_other_producers_stay_with_grpc(arguments: dict[str, Any]) -> None:
         assert not scene.connections
 
     run(body, **arguments)
+
+
+@pytest.mark.parametrize("kind", ["closes", "is silent", "echoes", "speaks HTTP", "is another cluster"])
+def test_a_port_of_something_else_gets_no_record_and_is_left_alone(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    strangers: dict[str, Any] = {
+        "closes": lambda _: None,
+        "is silent": lambda _: b"\0",
+        "echoes": lambda frame: len(frame).to_bytes(4) + frame,
+        "speaks HTTP": lambda _: b"HTTP/1.1 400 Bad Request\r\n\r\n",
+    }
+    monkeypatch.setattr(shortcut, "IDLE_S", -1)
+
+    async def body(scene: Scene) -> None:
+        scene.cluster_id, scene.stranger = "another", strangers.get(kind)
+        while not scene.connections or (scene.open_connections and kind != "is silent"):
+            await scene.send_alone()
+        await scene.send_alone(20)
+        assert (scene.requests, scene.connections) == (0, 1)
+        scene.check_log()
+
+    run(body)
+
+
+def test_a_producer_that_rarely_sends_opens_no_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(produce_stream, "IDLE_S", -1)
+
+    async def body(scene: Scene) -> None:
+        await scene.send_alone(20)
+        assert not scene.connections
+
+    run(body)
+
+
+def test_a_throttled_producer_returns_to_grpc() -> None:
+    async def body(scene: Scene) -> None:
+        scene.throttle_ms = HOUR_MS
+        await scene.reach_the_port()
+        await scene.send_alone(10)
+        assert scene.requests == 1
+
+    run(body)
+
+
+def test_a_record_in_flight_is_retried_when_the_login_ends() -> None:
+    async def body(scene: Scene) -> None:
+        future, held = await scene.hold_one()
+        stream = scene.producer._core._sender._streams[0]
+        stream._answered(stream._call, pb.ProduceResponse(login_has_ended=True))
+        await future
+        held.set()
+        await until(lambda: not scene.open_connections)
+        scene.check_log()
+
+    run(body, request_timeout_ms=60_000)
+
+
+@pytest.mark.parametrize(
+    "security",
+    [Security(security_protocol="SASL_PLAINTEXT", sasl_mechanism="PLAIN"), Security(security_protocol="SSL")],
+)
+def test_a_login_needs_tls_and_tls_needs_named_authorities(security: Security) -> None:
+    async def main() -> None:
+        assert not Channels("test", security).allows_shortcut
+
+    asyncio.run(main())
