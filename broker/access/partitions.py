@@ -23,6 +23,7 @@ from ...proto.identifiers import (
     TopicPartition,
 )
 from ...proto.records.batch import HEADER_SIZE, TRANSACTIONAL_FLAG, Buffer, parse_header
+from ..delays.ladder import RETRY_FLAG
 from ..replication.batches.prepared_batch import IN_LINE_RECORDS_MAX
 from ..replication.partition_request import (
     ACKS_ALL,
@@ -56,6 +57,7 @@ _REFUSED: Final = ProduceOutcome(_TOPIC, _TOPIC.message)
 _ID: Final = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 _REFUSED_ID: Final = ProduceOutcome(_ID, _ID.message)
 _NO_TRANSACTIONAL_ID: Final = ProduceOutcome(_ID, "the batch is transactional, but the request has no transactional id")
+_FORGED_COPY: Final = ProduceOutcome(ErrorCode.INVALID_RECORD, f"Only brokers set the batch attribute {RETRY_FLAG:#x}")
 NOT_READABLE: Final = FetchOutcome(_TOPIC, _TOPIC.message)
 
 _Outcome = TypeVar("_Outcome")
@@ -120,7 +122,9 @@ class ClientPartitions:
                 continue
             refusal = self.produce_error(batch.topic, transaction, is_tool)
             if refusal is None:
-                refusal = transaction_error(batch.records, transaction)
+                records = batch.records
+                is_copy = len(records) >= HEADER_SIZE and records[_FLAGS_POSITION - 1] << 8 & RETRY_FLAG != 0
+                refusal = transaction_error(records, transaction) or (_FORGED_COPY if is_copy else None)
             if refusal is None and is_tool and batch.topic in INTERNAL_TOPICS:
                 refusal = _internal_batch_error(batch.records)
             if refusal is None:

@@ -1,7 +1,7 @@
 """The copy of a released job that waits in the ladder, and then returns to its topic for one share group. Pure.
 
 Its last headers name that group and count its attempts. Users forward headers to new jobs, so these count only in a
-batch with `RETRY_FLAG`, which no client library sets. A producer that sets it anyway can hide only its own records.
+batch with `RETRY_FLAG`, which Produce refuses from clients.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ from ..groups.coordinator import GroupCoordinator
 from ..peers.forwarder import Forwarder
 from ..security.sasl.exchange import LoginError
 from .caller import Caller
-from .held_jobs import HeldJobs, Timed
+from .held_jobs import HELD_MAX, HeldJobs, Timed
 from .job_source import JobSource
 from .membership import Membership
 from .outbox import RESULTS_MAX, Outbox
@@ -266,8 +266,7 @@ def _topics_of(subscription: Subscription) -> list[str]:
         raise InvalidRequestError(f"the first request needs a subscription with a group and 1 to {TOPICS_MAX} topics")
     if not 0 < len(subscription.group.encode()) <= STRING_BYTES_MAX:
         raise InvalidGroupIdError(f"the subscription needs a group with a name of 1 to {STRING_BYTES_MAX} bytes")
-    if bool(subscription.resume_key) != (subscription.generation > 0) or not all(
-        0 < it.id < 2**62 for it in subscription.held
-    ):
-        raise InvalidRequestError("to resume, give a resume_key, a generation of 1 or more, and the ids of held jobs")
+    is_valid = len(subscription.held) <= HELD_MAX and all(0 < it.id < 2**62 for it in subscription.held)
+    if not is_valid or bool(subscription.resume_key) != (subscription.generation > 0):
+        raise InvalidRequestError(f"to resume, give a resume_key, a generation from 1, and up to {HELD_MAX} held jobs")
     return sorted(set(subscription.topics))

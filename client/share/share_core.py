@@ -110,7 +110,9 @@ class ShareCore:
             delivery.outcome = outcome
             if now_ms - delivery.begun_ms <= PACE_WINDOW_MS and not delivery.job.is_last_attempt:
                 self._finished_ms.append(now_ms - self._paused_ms)
-            is_streaming = delivery.session.credit > 0 and now_ms - self._settled_at_ms < LINGER_MS
+            # A retry may keep other jobs back until its accept arrives. A crash would archive a last attempt.
+            is_plain = delivery.job.delivery_count <= 1 and not delivery.job.is_last_attempt
+            is_streaming = is_plain and delivery.session.credit > 0 and now_ms - self._settled_at_ms < LINGER_MS
             lingers = outcome != pb.RETURN if self._ready else outcome == pb.ACCEPT and is_streaming
             by_ms = now_ms + LINGER_MS if lingers else now_ms
             delivery.session.acknowledge(delivery, outcome, reason, now_ms, by_ms)

@@ -226,6 +226,7 @@ _GOOD = bytes(record_batch([b"a", b"b", b"c"], timestamps=YESTERDAY_MS))
         ),
         (lying_batch(attributes=7), ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "compression type 7"),
         (lying_batch(attributes=0x20), ErrorCode.INVALID_RECORD, "control"),
+        (lying_batch(attributes=0x4000), ErrorCode.INVALID_RECORD, "Only brokers"),
         (lying_batch(base_timestamp=2**62), ErrorCode.INVALID_TIMESTAMP, "out of range"),
         (_GOOD + _GOOD, ErrorCode.CORRUPT_MESSAGE, "one batch"),
         (_GOOD + b"\0", ErrorCode.CORRUPT_MESSAGE, "one batch"),

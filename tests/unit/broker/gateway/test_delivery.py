@@ -12,15 +12,18 @@ from harness.kafka_listener import soon
 from harness.share_leader import GROUP, ShareLeader, with_share_leader
 from klamm.broker.gateway import reading
 from klamm.broker.gateway.caller import Caller
+from klamm.broker.gateway.held_jobs import HELD_MAX
 from klamm.broker.gateway.job_source import JobSource
+from klamm.broker.gateway.job_stream import JobStream
 from klamm.broker.gateway.leases import Leases
 from klamm.broker.gateway.memory import RESPONSE_BYTES, reserved
 from klamm.broker.gateway.outbox import Outbox
 from klamm.broker.rpc.client_memory import UNREAD_BYTES_MAX, GrpcMemory
 from klamm.broker.shares.delivery import FetchLimits
+from klamm.proto.errors import InvalidRequestError
 from klamm.proto.forwarding_pb2 import ForwardedPartition, ForwardedRequest, ForwardedResponse
 from klamm.proto.identifiers import USUAL_BATCH_BYTES_MAX, BrokerId
-from klamm.proto.records_pb2 import Job, ReadRequest
+from klamm.proto.records_pb2 import Job, ReadRequest, Subscription
 
 LARGE = 2 * RESPONSE_BYTES
 GZIP = 1
@@ -147,3 +150,11 @@ async def test_reserved_room_keeps_other_connections_from_reserving(it: ShareLea
         await asyncio.sleep(0)
         assert not waiting.done()
     await waiting
+
+
+def test_a_stream_cannot_resume_more_jobs_than_it_can_hold() -> None:
+    held = [Job(id=1)] * (HELD_MAX + 1)
+    subscription = Subscription(group=GROUP, topics=["t"], resume_key="key", generation=1, held=held)
+    unused: Any = None
+    with pytest.raises(InvalidRequestError, match=str(HELD_MAX)):
+        JobStream(unused, unused, unused, subscription, unused)

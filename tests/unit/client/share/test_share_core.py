@@ -170,6 +170,19 @@ def test_only_accepts_in_quick_succession_wait_for_each_other(gap_ms: int, outco
     assert world.sent(LINGER_MS)[1] == ([(2, ACCEPT)] if waits else [])
 
 
+@pytest.mark.parametrize("fields", [{"delivery_count": 2}, {"is_last_attempt": True}])
+def test_the_accept_of_a_retry_or_a_last_attempt_does_not_wait_for_jobs_to_come(fields: dict[str, Any]) -> None:
+    world = World(concurrency=16)
+    world.settle(world.begin())
+    world.session.request(16)
+    world.deliver(1)
+    delivery = world.core.take(Taker("main", lambda: None), world.now_ms)
+    assert delivery is not None
+    delivery.job.MergeFrom(pb.Job(**fields))
+    world.settle(delivery)
+    assert (2, ACCEPT) in world.sent()[1]
+
+
 def test_concurrency_bounds_the_jobs_in_work() -> None:
     world = World(concurrency=3)
     deliveries = [world.begin() for _ in range(3)]
