@@ -92,6 +92,7 @@ MODULES = (
     "broker/shares/coordinator_store",
     "broker/shares/cut_batches",
     "broker/shares/delivery",
+    "broker/shares/delivery_rules",
     "broker/shares/fetch_builder",
     "broker/shares/isolation",
     "broker/shares/leased_state",

@@ -122,9 +122,8 @@ class ClientPartitions:
                 continue
             refusal = self.produce_error(batch.topic, transaction, is_tool)
             if refusal is None:
-                records = batch.records
-                is_copy = len(records) >= HEADER_SIZE and records[_FLAGS_POSITION - 1] << 8 & RETRY_FLAG != 0
-                refusal = transaction_error(records, transaction) or (_FORGED_COPY if is_copy else None)
+                is_copy = len(batch.records) >= HEADER_SIZE and batch.records[_FLAGS_POSITION - 1] << 8 & RETRY_FLAG > 0
+                refusal = transaction_error(batch.records, transaction) or (_FORGED_COPY if is_copy else None)
             if refusal is None and is_tool and batch.topic in INTERNAL_TOPICS:
                 refusal = _internal_batch_error(batch.records)
             if refusal is None:

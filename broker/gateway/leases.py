@@ -196,7 +196,7 @@ class _Lease:
         for name, each in zip(names, singles, strict=True):
             if name is not None and not each.delay_ms:  # a delay may fail alone, so it is sent alone
                 grouped[name].append(each)
-        found = await self.member.acknowledge({name: sorted(each, key=_offset) for name, each in grouped.items()})
+        found = await self.member.acknowledge(grouped)
         errors = [found.get(name, ErrorCode.NONE) if name else ErrorCode.INVALID_RECORD_STATE for name in names]
         again = {
             place: self.member.acknowledge({name: [singles[place]]})
@@ -206,10 +206,6 @@ class _Lease:
         for place, outcome in zip(again, await asyncio.gather(*again.values()) if again else (), strict=True):
             (errors[place],) = outcome.values()
         return errors
-
-
-def _offset(acknowledgement: Acknowledgement) -> int:
-    return acknowledgement.first_offset
 
 
 def _without(ranges: Sequence[AcquiredRange], holes: Sequence[Acknowledgement]) -> Iterator[AcquiredRange]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -53,6 +54,34 @@ class Acquisition(NamedTuple):
     error: ErrorCode
     batches: bytes = b""
     ranges: tuple[AcquiredRange, ...] = ()
+
+
+class LogSlice(NamedTuple):
+    """The offsets of one read from the log. Offsets in this range that are in no batch are never delivered."""
+
+    start_offset: int  # where the read began: what `next_offset` returned
+    end_offset: int  # after the last batch that was read
+    batches: Sequence[tuple[int, int]]  # first and last offsets; without control, empty and aborted batches
+
+
+class Demand(NamedTuple):
+    """What one member asks of one partition."""
+
+    member_id: str
+    max_records: int
+    is_strict: bool = False  # False: rounded up to whole batches
+    held: int = 0  # its records in all partitions of this broker, with those of the response so far
+    load: float = 0.0  # their weight (`isolation.py`)
+    is_weighted: bool | None = None  # whether the records of the response have weights; None while it is empty
+
+
+class DeadLetterRange(NamedTuple):
+    """Records whose dead letters must be written, including both ends of the range."""
+
+    first_offset: int
+    last_offset: int
+    delivery_count: int
+    reason: str
 
 
 class Progress(NamedTuple):

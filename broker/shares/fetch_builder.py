@@ -10,8 +10,8 @@ from ...proto.errors import ErrorCode
 from ...proto.records.batch import Buffer
 from ..delays.ladder import RETRY_FLAG
 from ..delays.retry_copy import attempts_in
-from .delivery import AcquiredRange, Acquisition, FetchLimits
-from .share_partition import Demand, LogSlice, SharePartition
+from .delivery import AcquiredRange, Acquisition, Demand, FetchLimits, LogSlice
+from .share_partition import SharePartition
 from .share_reader import Read
 
 if TYPE_CHECKING:

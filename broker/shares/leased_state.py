@@ -21,7 +21,8 @@ from ...cluster.process.bounded_log import BoundedLog
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, LeaderEpoch
 from ...transport.timeouts import TIMEOUT_MS_MAX
-from .share_partition import DeliveryRules, SharePartition
+from .delivery_rules import DeliveryRules
+from .share_partition import SharePartition
 from .stored_state import LEASE_MS, LoadedState, Snapshot, StateStore, StateWrite
 
 if TYPE_CHECKING:

@@ -16,10 +16,10 @@ from ...cluster.group_settings import GroupSettings
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition
 from ..replication.purgatory import WaitingFetch
-from .delivery import Acknowledgement, AcknowledgeType
+from .delivery import Acknowledgement, AcknowledgeType, Demand
+from .delivery_rules import rules_of
 from .leased_state import STORED_TIMEOUT_MS, UNDECIDED, LeasedState
 from .postponer import Postponer
-from .share_partition import DeliveryRules, Demand
 from .share_reader import ShareReader
 from .stored_state import StateWrite
 
@@ -323,14 +323,3 @@ class LedPartition:
         self.reader.lacks_memory = False
         self.state.time_out(self._context.clock.monotonic_ms())
         self.changed()
-
-
-def rules_of(settings: GroupSettings) -> DeliveryRules:
-    return DeliveryRules(
-        settings.share_delivery_count_limit,
-        settings.share_record_lock_duration_ms,
-        settings.share_partition_max_record_locks,
-        settings.share_retry_backoff_ms,
-        settings.share_retry_backoff_max_ms,
-        has_dead_letters=bool(settings.errors_deadletterqueue_topic_name),
-    )

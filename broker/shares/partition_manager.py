@@ -71,8 +71,8 @@ class SharePartitionManager:
 
     def progress(self, group_id: str, partition: TopicIdPartition, stored: Snapshot) -> Progress | ErrorCode:
         """Computes the progress from the state in memory, or from `stored` if no member reads the partition now."""
+        from .delivery_rules import rules_of
         from .leased_state import end_of_known_records
-        from .led_partition import rules_of
         from .share_partition import SharePartition
 
         found = self._leading(partition)

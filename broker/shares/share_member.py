@@ -112,7 +112,7 @@ class ShareMember:
         self._wanted = {} if self.is_closed else dict.fromkeys(partitions)
         for name in [name for name in self._attached if name not in self._wanted]:
             core = self._attached[name].state.core
-            if core is None or not core.holds(self.member_id):
+            if core is None or not core.held_ranges(self.member_id):
                 self._attached.pop(name).detach(self)
         return await self.acquire(limits)
 

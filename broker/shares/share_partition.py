@@ -21,11 +21,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, pairwise
-from typing import Final, NamedTuple
-from zlib import crc32
+from typing import Final
 
 from ...proto.errors import ErrorCode
-from .delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
+from .delivery import Acknowledgement, AcknowledgeType, AcquiredRange, DeadLetterRange, Demand, LogSlice, Progress
+from .delivery_rules import DeliveryRules, backoff_ms
 from .isolation import load_of, weight_after_crash, weight_of
 from .record_runs import FINAL, UNDELIVERED, RecordRuns, Run, Status
 from .state_updates import UpdateChooser
@@ -47,56 +47,6 @@ EXHAUSTED: Final = "Offset delivery count exceeded the threshold."
 _AVAILABLE: Final = RecordState.AVAILABLE
 _ACQUIRED: Final = RecordState.ACQUIRED
 _ARCHIVING: Final = RecordState.ARCHIVING
-
-
-class DeliveryRules(NamedTuple):
-    """The settings of a group that the state machine follows."""
-
-    delivery_count_limit: int = 5
-    lock_duration_ms: int = 30_000
-    max_record_locks: int = 2_000
-    retry_backoff_ms: int = 0  # the pause after the first attempt; it doubles with each further one
-    retry_backoff_max_ms: int = 0
-    has_dead_letters: bool = False
-    jitter_seed: int | None = None  # None: pauses have their full length
-    has_ladder: bool = False
-
-
-def backoff_ms(rules: DeliveryRules, offset: int, attempt: int) -> int:
-    """The pause after a failed attempt. Jitter takes up to a fifth off, so the settings stay upper bounds."""
-    first_ms = rules.retry_backoff_ms
-    pause_ms = min(first_ms << min(attempt - 1, 30), max(rules.retry_backoff_max_ms, first_ms))
-    if rules.jitter_seed is None:
-        return pause_ms
-    return pause_ms - crc32(f"{offset} {attempt}".encode(), rules.jitter_seed) % (pause_ms // 5 + 1)
-
-
-class LogSlice(NamedTuple):
-    """The offsets of one read from the log. Offsets in this range that are in no batch are never delivered."""
-
-    start_offset: int  # where the read began: what `next_offset` returned
-    end_offset: int  # after the last batch that was read
-    batches: Sequence[tuple[int, int]]  # first and last offsets; without control, empty and aborted batches
-
-
-class Demand(NamedTuple):
-    """What one member asks of one partition."""
-
-    member_id: str
-    max_records: int
-    is_strict: bool = False  # False: rounded up to whole batches
-    held: int = 0  # its records in all partitions of this broker, with those of the response so far
-    load: float = 0.0  # their weight (`isolation.py`)
-    is_weighted: bool | None = None  # whether the records of the response have weights; None while it is empty
-
-
-class DeadLetterRange(NamedTuple):
-    """Records whose dead letters must be written, including both ends of the range."""
-
-    first_offset: int
-    last_offset: int
-    delivery_count: int
-    reason: str
 
 
 class SharePartition:
@@ -203,10 +153,6 @@ class SharePartition:
         size, weight = sum(run.size for run in runs), sum(run.size * run.status.weight for run in runs)
         member_id, max_records, is_strict, held, load, _ = demand
         return Demand(member_id, max_records - size, is_strict, held + size, load + weight, weight > 0)
-
-    def holds(self, member_id: str) -> bool:
-        """True if the member holds any record."""
-        return bool(self._held_by(member_id))
 
     def held_ranges(self, member_id: str) -> list[range]:
         return [range(run.first_offset, run.last_offset + 1) for run in self._held_by(member_id)]
@@ -388,16 +334,14 @@ class SharePartition:
             self._wake_at(now_ms + pause_ms)
 
     def _archive(self, run: Run, reason: str) -> None:
-        status = Status(
-            _ARCHIVING, run.status.delivery_count, sequence=self.sequence + 1, reason=reason[:REASON_LENGTH_MAX]
-        )
         if self.rules.has_dead_letters:
-            self._change(run, status)
+            count, reason = run.status.delivery_count, reason[:REASON_LENGTH_MAX]
+            self._change(run, Status(_ARCHIVING, count, sequence=self.sequence + 1, reason=reason))
         else:
             self._drop(run)
 
     def _drop(self, run: Run) -> None:
-        self.dropped += run.last_offset - run.first_offset + 1
+        self.dropped += run.size
         self._change(run, FINAL)
 
     def _change(self, run: Run, status: Status) -> None:

@@ -17,8 +17,7 @@ from ...proto.records_pb2 import ReadRequest, Record
 from ..log.errors import LargeBatchError
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts
-from .delivery import AcquiredRange
-from .share_partition import LogSlice
+from .delivery import AcquiredRange, LogSlice
 
 if TYPE_CHECKING:
     from ..peers.forwarder import Forwarder

@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Acquisition
+from klamm.broker.shares.delivery_rules import DeliveryRules
 from klamm.broker.shares.fetch_builder import ShareFetchBuilder
 from klamm.broker.shares.led_partition import LedPartition
 from klamm.broker.shares.partition_manager import SharePartitionManager
-from klamm.broker.shares.share_partition import DeliveryRules
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import read_batch
@@ -196,7 +196,11 @@ class ShareOracle:
                     each.has_ended, each.is_free, each.due_ms = True, by_cluster and self._now_ms() < each.due_ms, 0
         change()
         for led in share_manager.partitions:
-            if led.name.partition not in numbers and led.state.core is not None and led.state.core.holds(member_id):
+            if (
+                led.name.partition not in numbers
+                and led.state.core is not None
+                and led.state.core.held_ranges(member_id)
+            ):
                 self._report("S8", f"{member_id} has left {led.partition}, and still holds records of it")
 
     # --- the end ---------------------------------------------------------------------------------------------

@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Progress
-from klamm.broker.shares.share_partition import (
-    REJECTED,
-    UNFINISHED_MAX,
+from klamm.broker.shares.delivery import (
+    Acknowledgement,
+    AcknowledgeType,
+    AcquiredRange,
     DeadLetterRange,
-    DeliveryRules,
     Demand,
     LogSlice,
-    SharePartition,
-    backoff_ms,
+    Progress,
 )
+from klamm.broker.shares.delivery_rules import DeliveryRules, backoff_ms
+from klamm.broker.shares.share_partition import REJECTED, UNFINISHED_MAX, SharePartition
 from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import RecordState, Snapshot, StateRange
 from klamm.proto.errors import ErrorCode

@@ -8,8 +8,9 @@ from random import Random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType
-from klamm.broker.shares.share_partition import DeliveryRules, Demand, LogSlice, SharePartition
+from klamm.broker.shares.delivery import Acknowledgement, AcknowledgeType, Demand, LogSlice
+from klamm.broker.shares.delivery_rules import DeliveryRules
+from klamm.broker.shares.share_partition import SharePartition
 from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import RecordState, Snapshot
 from klamm.proto.errors import ErrorCode
