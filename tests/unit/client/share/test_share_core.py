@@ -154,33 +154,30 @@ def test_an_outcome_waits_for_others_only_briefly_and_not_if_somebody_waits_for_
 
 
 @pytest.mark.parametrize(
-    ("gap_ms", "outcome", "waits"), [(20, ACCEPT, True), (LINGER_MS, ACCEPT, False), (20, RELEASE, False)]
+    ("gap_ms", "outcome", "job", "waits"),
+    [
+        (20, ACCEPT, pb.Job(delivery_count=1), True),
+        (LINGER_MS, ACCEPT, pb.Job(delivery_count=1), False),
+        (20, RELEASE, pb.Job(delivery_count=1), False),
+        (20, ACCEPT, pb.Job(delivery_count=2), False),
+        (20, ACCEPT, pb.Job(delivery_count=1, is_last_attempt=True), False),
+    ],
 )
-def test_only_accepts_in_quick_succession_wait_for_each_other(gap_ms: int, outcome: Any, waits: bool) -> None:
+def test_only_accepts_in_quick_succession_wait_for_each_other(gap_ms: int, outcome: Any, job: Any, waits: bool) -> None:
     world = World(concurrency=16)
     taker = world.ask()
     assert world.sent(1000) == (16, [])
     for each in (ACCEPT, outcome):
         sent_before = world.sent(gap_ms)[1]
         world.deliver(1)
-        world.settle(world.core.take(taker, world.now_ms), each)
+        delivery = world.core.take(taker, world.now_ms)
+        assert delivery is not None
+        delivery.job.MergeFrom(job)
+        world.settle(delivery, each)
         taker = world.ask()
         at_once = world.sent()[1]
     assert sent_before == [] and at_once == ([] if waits else [(2, outcome)])
     assert world.sent(LINGER_MS)[1] == ([(2, ACCEPT)] if waits else [])
-
-
-@pytest.mark.parametrize("fields", [{"delivery_count": 2}, {"is_last_attempt": True}])
-def test_the_accept_of_a_retry_or_a_last_attempt_does_not_wait_for_jobs_to_come(fields: dict[str, Any]) -> None:
-    world = World(concurrency=16)
-    world.settle(world.begin())
-    world.session.request(16)
-    world.deliver(1)
-    delivery = world.core.take(Taker("main", lambda: None), world.now_ms)
-    assert delivery is not None
-    delivery.job.MergeFrom(pb.Job(**fields))
-    world.settle(delivery)
-    assert (2, ACCEPT) in world.sent()[1]
 
 
 def test_concurrency_bounds_the_jobs_in_work() -> None:
