@@ -29,12 +29,12 @@ WORLDS: dict[str, Callable[[int], object]] = {
     "consumer_group": (
         test_consumer_group_ownership.test_rule_22_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes
     ),
-    "delays": test_delays.test_d1_d2_d3_and_d4_hold_whatever_is_killed_moved_or_refused,
+    "delays": test_delays.test_d1_d2_d3_d4_and_d5_hold_whatever_is_killed_moved_or_refused,
     "one_partition": test_leader_changes.test_rules_2_3_and_4_hold_whoever_leads_and_whatever_was_deleted,
     "quorum": test_quorum.play,
     "replicas": test_replication.test_rules_1_to_9_and_12_13_17_hold_under_random_faults,
     "streams_group": test_streams_groups.test_k1_k2_k3_k4_k5_k6_and_k7_hold_under_random_faults,
-    "shares": test_share_groups.test_s1_s2_s3_s4_s5_s6_s7_and_s8_hold_whatever_is_lost_moved_or_damaged,
+    "shares": test_share_groups.test_s1_s2_s3_s4_s5_s6_s7_s8_and_s9_hold_whatever_is_lost_moved_or_damaged,
     "transactional_replicas": test_transactional_replicas.test_t3_t4_t9_t10_t12_t17_and_t18_hold_under_random_faults,
     "transactions": (
         test_transactions.test_rule_23_a_transaction_happens_once_or_not_at_all_whatever_is_lost_repeated_or_moved

@@ -75,7 +75,7 @@ def stopped(
             stall_watch=SimpleNamespace(stop=lambda: None), jobs=SimpleNamespace(shutdown=lambda: None)
         )
         names = "lifecycle transactions groups replica_manager service metadata metrics metadata_store share_manager"
-        for name in (*names.split(), "forwarder"):
+        for name in (*names.split(), "forwarder", "movers"):
             setattr(components, name, Recorder(name, calls, on_call))
         for name in ("kafka", "grpc", "log_dirs", "controller"):
             setattr(server, f"_{name}", Recorder(name, calls, on_call))
@@ -112,7 +112,7 @@ def test_brokers_may_have_a_port_for_each_other_without_certificates(tmp_path: P
 
 def test_rule_26_leaderships_are_handed_over_first_and_the_clean_marker_comes_last(tmp_path: Path) -> None:
     server, calls = stopped(tmp_path)
-    assert calls[0] == "lifecycle.controlled_shutdown"
+    assert calls[:2] == ["movers.stop finishes_steps=True", "lifecycle.controlled_shutdown"]
     assert calls[-2:] == ["log_dirs.shutdown broker_epoch=7 clean=True", "controller.close"]
     assert server.failure is None
 
