@@ -75,6 +75,7 @@ class LeasedState:
         self._lease_ms = LEASE_MS  # never longer than that of any snapshot that a successor may load
         self._wanted_lease_ms = LEASE_MS  # that of the next write
         self._write_began_ms = 0
+        self._round_trip_ms = self._noted_at_ms = 0  # of the last confirmation
         self._pause_ms = 0
         self._unstored: dict[asyncio.Future[ErrorCode], tuple[int, int]] = {}  # sequence and ascending deadline
         self.rules = DeliveryRules()
@@ -111,7 +112,7 @@ class LeasedState:
         error = await (self._check() if is_check else self._load(leader))
         now_ms = self._clock.monotonic_ms()
         if is_check and not error:
-            self._note_round_trip(now_ms - began_ms)
+            self._note_round_trip(began_ms)
         self._asking = None
         if error:
             self._is_in_doubt = True
@@ -121,8 +122,16 @@ class LeasedState:
             self._pause_ms, self.retry_ms, self._lease_end_ms = 0, 0, began_ms + self._lease_ms
         self._changed()
 
-    def _note_round_trip(self, took_ms: int) -> None:
-        """Changes the length of the lease if it does not suit a confirmation that took this long."""
+    def _note_round_trip(self, began_ms: int) -> None:
+        """Changes the length of the lease if it does not suit the quicker of the last two confirmations.
+
+        One slow confirmation may be a pause or a failover. A successor must not wait four times as long for that.
+        """
+        if began_ms < self._noted_at_ms:  # one pause may have delayed both
+            return
+        self._noted_at_ms, previous_ms = self._clock.monotonic_ms(), self._round_trip_ms
+        self._round_trip_ms = self._noted_at_ms - began_ms
+        took_ms = min(self._round_trip_ms, previous_ms)
         needed_ms, before_ms = min(_LEASE_ROUND_TRIPS * took_ms, TIMEOUT_MS_MAX), self._wanted_lease_ms
         wanted_ms = max(needed_ms, LEASE_MS)
         if self.core is None or wanted_ms == before_ms or before_ms <= 2 * needed_ms <= 4 * before_ms:
@@ -202,7 +211,7 @@ class LeasedState:
             self.core.stored(write.sequence)
             self._lease_ms = min(write.snapshot.lease_ms, self._wanted_lease_ms)
             self._lease_end_ms = max(self._lease_end_ms, self._write_began_ms + self._lease_ms)
-            self._note_round_trip(self._clock.monotonic_ms() - self._write_began_ms)
+            self._note_round_trip(self._write_began_ms)
             self._answer([each for each, (sequence, _) in self._unstored.items() if sequence <= write.sequence], error)
         elif error is ErrorCode.FENCED_LEADER_EPOCH:
             self.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -383,6 +383,23 @@ async def test_the_lease_follows_the_time_that_the_coordinator_takes(it: ShareLe
 
 
 @with_share_leader()
+async def test_one_pause_does_not_lengthen_the_lease_for_which_a_successor_waits(it: ShareLeader) -> None:
+    member, write, leases = it.member("a"), it.store.write, list[int]()
+    await it.fill(2)
+    await take(member)
+
+    async def paused_once(group_id: str, writes: Any) -> Any:
+        it.skip(0 if leases else 4 * LEASE_MS)
+        leases.append(writes[0].snapshot.lease_ms)
+        return await write(group_id, writes)
+
+    with patch.object(it.store, "write", paused_once):
+        for offset in (0, 1):
+            await say(it, member, offset, offset, ACCEPT)
+    assert leases == [LEASE_MS, LEASE_MS]
+
+
+@with_share_leader()
 async def test_s9_locks_do_not_expire_while_the_member_waits_for_a_late_write(it: ShareLeader) -> None:
     member = it.member("a")
     await it.fill(2)
