@@ -21,6 +21,14 @@ from campaigns.runner import Campaign
 from campaigns.workload import Checker
 
 _SECONDS: Final = (0.5, 2.5 * LOCK_MS / 1000)  # some faults last longer than a lock
+_BROKER_CONFIG: Final = {
+    "group.share.min.record.lock.duration.ms": str(LOCK_MS),
+    # A killed worker keeps its partition until its session ends, and each new coordinator starts that time again.
+    "group.share.min.session.timeout.ms": "6000",
+    "group.share.session.timeout.ms": "6000",
+    "group.share.min.heartbeat.interval.ms": "1000",
+    "group.share.heartbeat.interval.ms": "1000",
+}
 
 
 class QueueChecker(Checker[QueueWorkload]):
@@ -70,7 +78,7 @@ def _pause_worker(fault: Injection[QueueWorkload]) -> None:
 
 QUEUES: Final = Campaign(
     summary="workers share a queue while they and the nodes fail",
-    cluster=ClusterSettings(broker_config={"group.share.min.record.lock.duration.ms": str(LOCK_MS)}),
+    cluster=ClusterSettings(broker_config=_BROKER_CONFIG),
     workload=QueueWorkload,
     faults=(
         FaultKind("kill-coordinator", hit(_the_coordinator, killed), _SECONDS),

@@ -16,7 +16,8 @@ from typing import Any, Final
 from campaigns.queues.journal import FLAKY, HOPELESS, POISON, POSTPONED, POSTPONED_S, SLOW
 
 LOCK_MS: Final = 2000
-_THREADS: Final = 4
+_THREADS: Final = 12
+"""Slow jobs alone can keep three busy. With too few, a backlog would look like a stall."""
 
 
 def note(what: str, job: str, delivery_count: int) -> None:

@@ -35,7 +35,7 @@ _GROUP_SETTINGS: Final = {
     "errors.deadletterqueue.topic.name": DEAD_LETTERS,
     "errors.deadletterqueue.copy.record.enable": "true",
 }
-_JOB_WEIGHTS: Final = {PLAIN: 750, LATER: 110, POSTPONED: 0, FLAKY: 60, POISON: 20, HOPELESS: 15, SLOW: 5}
+_JOB_WEIGHTS: Final = {PLAIN: 750, LATER: 110, POSTPONED: 40, FLAKY: 60, POISON: 20, HOPELESS: 15, SLOW: 5}
 _DELAY_S_MAX: Final = 20
 _BURST: Final = 5
 _WAIT_SECONDS_MAX: Final = 120
