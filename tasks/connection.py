@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import threading
 import weakref
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, Final
 
@@ -75,6 +75,17 @@ class Connection:
         name = self.ensure(queue)
         return ShareConsumer(name, group_id=name, **self._arguments, **arguments)
 
+    def is_idle(self, admin: Admin, queues: Iterable[str], *, with_delayed: bool = False) -> bool:
+        """True if no job is due or running. With `with_delayed`, no job may wait for its time or a retry either."""
+        names = [*map(self.topic, queues)]
+        before = [admin.list_share_group_offsets(name) for name in names]
+        for each in (each for group in before for each in group.values()):
+            if each.lag is None or (each.lag if with_delayed else each.waiting + each.in_work):
+                return False
+        if with_delayed and admin.count_scheduled(names) != 0:
+            return False
+        return before == [admin.list_share_group_offsets(name) for name in names]  # a job may have come since
+
     def close(self) -> None:
         """Closes the producer. The next use reads the environment, connects and sets up its queue again."""
         with self._lock:
@@ -85,6 +96,6 @@ class Connection:
 
 
 def close_all() -> None:
-    """Closes all connections of this process. The test kit calls it, because it deletes the queues after each test."""
+    """Closes all connections of this process. The test kit calls it before and after each test."""
     for connection in list(_connections):
         connection.close()

@@ -64,13 +64,10 @@ class KlammBroker(dramatiq.Broker):
 
     def join(self, queue_name: str, *, timeout: int | None = None) -> None:
         """Waits until all messages are done, also delayed ones. :raises QueueJoinTimeout: after `timeout` ms"""
-        topic, began = self._connection.ensure(queue_name), time.monotonic()
+        self._connection.ensure(queue_name)
+        began = time.monotonic()
         with self._connection.admin() as admin:
-            while True:
-                before = admin.list_share_group_offsets(topic)
-                is_done = all(each.lag == 0 for each in before.values()) and admin.count_scheduled([topic]) == 0
-                if is_done and admin.list_share_group_offsets(topic) == before:  # a message may have become due
-                    return
+            while not self._connection.is_idle(admin, [queue_name], with_delayed=True):
                 if timeout is not None and time.monotonic() - began > timeout / 1000:
                     raise dramatiq.QueueJoinTimeout(queue_name)  # type: ignore[no-untyped-call]
                 time.sleep(0.05)

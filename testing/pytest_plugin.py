@@ -217,6 +217,7 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
             message = "the mark klamm gives this test another cluster than the one that its fixtures get from"
             request.node.warn(pytest.PytestWarning(f"{message} klamm_session"))
         stack.enter_context(_environment(kit.environment()))
+        close_all()  # a test without the kit may have connected to another cluster
         stack.callback(close_all)
         with _watching(kit._watch):
             yield kit

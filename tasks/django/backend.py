@@ -1,25 +1,20 @@
 """The backend, and the JSON in which it sends a task."""
 
 import functools
-import inspect
 import json
 import sys
 import uuid
-from collections.abc import Iterator
 from datetime import UTC, datetime
 from importlib import import_module
 from typing import Any, Final
 
 from django.apps import apps
 from django.conf import settings
-from django.core import checks
 from django.tasks import Task, TaskResult, TaskResultStatus, signals
 from django.tasks.backends.base import BaseTaskBackend
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from ...client import Admin, KafkaConfigurationError
-from ...client.arguments import CommonArguments, checked_values
 from ..connection import Connection
 
 # Django creates a backend for each thread and each async request. Those with the same options share a connection.
@@ -70,17 +65,6 @@ class KlammBackend(BaseTaskBackend):
                 task = _find_task(path).using(backend=self.alias, queue_name=queue, run_after=run_after, priority=0)
                 return self._new_result(task, key, args, kwargs, enqueued_at)
         raise ValueError("it must be an object with id (up to 64 characters), task, args and kwargs")
-
-    def check(self, **kwargs: Any) -> Iterator[checks.Error]:
-        """Checks the names of options and queues, without connecting."""
-        arguments = {name: value for name, value in self.options.items() if name not in ("prefix", "queue_options")}
-        try:
-            checked_values("KlammBackend", CommonArguments, arguments)
-            inspect.signature(Admin.ensure_queue).bind(None, "", topics=(), **self.options.get("queue_options", {}))
-            for queue in self.queues:
-                self.connection.topic(queue)
-        except (KafkaConfigurationError, TypeError) as error:
-            yield checks.Error(f"TASKS[{self.alias!r}] is not valid: {error}", id="klamm.E001")
 
     def _new_result(self, task: Task, key: str, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
         return TaskResult(

@@ -6,6 +6,7 @@ import traceback
 from asyncio import CancelledError
 from collections.abc import Collection
 from contextlib import ExitStack, suppress
+from functools import partial
 
 from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals, task_backends
 from django.tasks.base import TaskError
@@ -31,7 +32,7 @@ def run_due_tasks(*queues: str, backend: str = "default") -> list[TaskResult]:
     Returns a result for each attempt. Like Django's test client, it leaves the connections to databases open.
     """
     with ExitStack() as stack:
-        worker, results = Worker(backend, queues, stack), []
+        worker, results = Worker(backend, queues, stack, is_test=True), []
         while not worker.is_idle():
             for queue, consumer in worker.consumers.items():
                 while job := consumer.poll(20):
@@ -42,7 +43,7 @@ def run_due_tasks(*queues: str, backend: str = "default") -> list[TaskResult]:
 class Worker:
     """A member of each queue's group, until `stack` is closed. Several threads may use it."""
 
-    def __init__(self, alias: str, queues: Collection[str], stack: ExitStack) -> None:
+    def __init__(self, alias: str, queues: Collection[str], stack: ExitStack, *, is_test: bool = False) -> None:
         backend = self._backend = task_backends[alias]
         if not isinstance(backend, KlammBackend):
             raise InvalidTaskBackend(f"the BACKEND of TASKS[{alias!r}] is not klamm.tasks.django.KlammBackend")
@@ -50,15 +51,12 @@ class Worker:
             raise InvalidTaskBackend(f"name queues that TASKS[{alias!r}] allows; its QUEUES: {sorted(backend.queues)}")
         import_tasks()
         connection, enter = backend.connection, stack.enter_context
-        self._id, self._admin = f"{socket.gethostname()}:{os.getpid()}", enter(connection.admin())
+        self._id, admin = f"{socket.gethostname()}:{os.getpid()}", enter(connection.admin())
+        if is_test and not admin.describe_cluster().is_test_cluster:  # the test's mocks would swallow real tasks
+            advice = f"use the fixture klamm, and leave bootstrap_servers out of TASKS[{alias!r}] in tests"
+            raise InvalidTaskBackend(f"run_due_tasks takes tasks only from a test cluster; {advice}")
         self.consumers = {name: enter(connection.consumer(name, suppress=Exception)) for name in sorted(names)}
-
-    def is_idle(self) -> bool:
-        """True if no job is due or running. It looks twice, because a task may enqueue another in the meantime."""
-        groups = [self._backend.connection.topic(queue) for queue in self.consumers]
-        first, second = ([self._admin.list_share_group_offsets(group) for group in groups] for _ in range(2))
-        partitions = [each for group in first for each in group.values()]
-        return first == second and not any(each.lag is None or each.waiting or each.in_work for each in partitions)
+        self.is_idle = partial(connection.is_idle, admin, names)
 
     def run(self, queue: str, job: Job) -> TaskResult | None:
         """Gives a job its outcome, and returns the result of the attempt if there is one."""

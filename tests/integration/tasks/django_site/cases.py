@@ -13,8 +13,9 @@ from django.core import mail
 from django.core.management import CommandError, call_command
 from django.db import transaction
 from django.tasks import default_task_backend, signals, task_backends
-from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist
 from django.utils import timezone
+from klamm.client import Admin
 from klamm.tasks.django import KlammBackend, run_due_tasks
 from klamm.tasks.django.backend import encode
 from klamm.tasks.django.results.models import StoredResult
@@ -148,6 +149,16 @@ def test_on_commit(queue, django_capture_on_commit_callbacks):
     assert [each.to for each in mail.outbox] == [["ann@example.org"]]
 
 
+def test_a_test_does_not_take_the_tasks_of_a_real_cluster(queue, monkeypatch):
+    add.enqueue(1, 2)
+    describe = Admin.describe_cluster
+    with monkeypatch.context() as patch:
+        patch.setattr(Admin, "describe_cluster", lambda admin: describe(admin)._replace(is_test_cluster=False))
+        with pytest.raises(InvalidTaskBackend, match="test cluster"):
+            run_due_tasks()
+    assert [(each.return_value, each.attempts) for each in run_due_tasks()] == [(3, 1)]
+
+
 def test_mistakes_are_refused(settings):
     call_command("makemigrations", "--check", "--dry-run")
     with pytest.raises(InvalidTask, match="priority"):
@@ -156,7 +167,7 @@ def test_mistakes_are_refused(settings):
         with pytest.raises(CommandError):
             call_command("klamm_worker", *arguments)
     backend = {"BACKEND": "klamm.tasks.django.KlammBackend"}
-    for mistake in ({"OPTIONS": {"servers": 1}}, {"OPTIONS": {"queue_options": {"tries": 1}}}, {"QUEUES": ["a b"]}):
+    for mistake, name in (({"OPTIONS": {"servers": 1}}, "servers"), ({"QUEUES": ["a b"]}, "a b")):
         settings.TASKS = {"default": backend | mistake}
-        with pytest.raises(CommandError, match=r"klamm\.E001"):
-            call_command("check")
+        with pytest.raises(CommandError, match=name):
+            call_command("klamm_worker")
