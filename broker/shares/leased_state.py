@@ -149,10 +149,12 @@ class LeasedState:
         return error
 
     async def _load(self, leader: LeaderReplica) -> ErrorCode:
+        began_ms = self._clock.monotonic_ms()
         loaded = await self._store.load(self._group_id, leader.topic_id_partition, leader.leader_epoch)
         if isinstance(loaded, ErrorCode):
             self.error = _error_for_members(loaded)
             return loaded
+        self._note_round_trip(began_ms)
         used_in = loaded.snapshot.leader_epoch
         if used_in < 0:  # the group is new, and may have got its settings a moment ago, such as `read_committed`
             await self._refresh_metadata()
