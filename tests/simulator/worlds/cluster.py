@@ -388,10 +388,12 @@ def _bury(world: ClusterWorld) -> None:
     loop.call_soon = _do_nothing  # type: ignore[method-assign]
     loop.call_at = _do_nothing  # type: ignore[method-assign]
     try:
-        for task in [each for each in loop.tasks if not each.done()]:
-            coroutine = task.get_coro()
-            with contextlib.suppress(BaseException):
-                coroutine.close()
+        closed: set[asyncio.Task[Any]] = set()
+        while tasks := [each for each in loop.tasks if not each.done() and each not in closed]:
+            closed.update(tasks)  # closing one may start another
+            for task in tasks:
+                with contextlib.suppress(BaseException):
+                    task.get_coro().close()
         gc.collect()
     finally:
         asyncio._set_running_loop(None)
