@@ -135,7 +135,8 @@ class Churn:
                     if kind == "share":
                         await self._take_job(leader, group_id, name, topic_id)
                     else:
-                        await _commit(member, group_id, name, epoch, topic_id)
+                        for each in created:  # one request each, to fill the brokers' tables of last commits
+                            await _commit(member, group_id, name, epoch, each.topic_id)
                     if leaves:
                         await _ask(
                             member, f"{kind}_group_heartbeat", group_id=group_id, member_id=name, member_epoch=-1
