@@ -80,6 +80,7 @@ async def test_d5_only_true_copies_are_skipped_or_counted(leader: ShareLeader) -
         assert sorted(await take(member) + await take(member)) == [(1, 1, 2), (2, 5, 1), (6, 6, 5)]
 
 
+@pytest.mark.interpreted
 @with_share_leader()
 async def test_copies_do_not_pass_the_limit_of_unfinished_records(leader: ShareLeader) -> None:
     for _ in range(4):

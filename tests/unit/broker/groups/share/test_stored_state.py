@@ -338,7 +338,16 @@ def test_no_late_write_or_load_takes_the_state_back() -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("end", ["load", "snapshot", "snapshot without tombstones", "reset", "delete group"])
+@pytest.mark.parametrize(
+    "end",
+    [
+        "load",
+        "snapshot",
+        pytest.param("snapshot without tombstones", marks=pytest.mark.interpreted),
+        "reset",
+        "delete group",
+    ],
+)
 def test_updates_outlive_repeats_moves_and_compaction_and_end_with_their_snapshot(end: str) -> None:
     async def scenario(world: World) -> None:
         assert await world.join() is NONE
