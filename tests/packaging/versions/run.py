@@ -107,9 +107,9 @@ def _environments(project: dict[str, Any], wheel: Path) -> Iterator[Environment]
 
 
 def _lowest(requirements: Sequence[str]) -> Iterator[str]:
-    """`name>=1.2; marker` becomes `name==1.2; marker`."""
+    """`name>=1.2,<2; marker` becomes `name==1.2; marker`."""
     for requirement in requirements:
-        name, version, marker = re.fullmatch(r"([\w-]+)[>=]=([\w.]+)(;.*)?", requirement).groups("")  # type: ignore[union-attr]
+        name, version, marker = re.fullmatch(r"([\w-]+)[>=]=([\w.]+)(?:,<[\w.]+)?(;.*)?", requirement).groups("")  # type: ignore[union-attr]
         yield f"{name}=={version}{marker}"
 
 

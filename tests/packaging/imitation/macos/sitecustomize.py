@@ -42,7 +42,9 @@ class _PsutilOfMacos:
         return spec
 
     def _exec_module(self, psutil):
-        shows_proc = ctypes.c_int.in_dll(ctypes.CDLL(None), "shows_proc")
+        # The sandbox's workers do not inherit the library that hides /proc.
+        is_hidden = "LD_PRELOAD" in os.environ
+        shows_proc = ctypes.c_int.in_dll(ctypes.CDLL(None), "shows_proc") if is_hidden else ctypes.c_int()
         shows_proc.value = 1
         try:
             self._execute(psutil)
