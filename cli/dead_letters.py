@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.admin.queue_setup import DEAD_LETTER_TOPIC
 from ..client.operations import dead_letters
 from ..client.operations.dead_letters import PROGRESS_PREFIX, DeadLetter, LostJobError
 from ..client.operations.queues import queue_settings
 from ..client.operations.record_json import json_line
 from ..client.operations.units import timestamp_text
 from ..client.operations.wording import count_of
+from ..client.queue_settings import DEAD_LETTER_TOPIC
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from .completion import complete_queue

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.admin.queue_setup import START
 from ..client.operations import offset_reset, queues
 from ..client.operations.queues import attempts_text, backlog_of
 from ..client.operations.units import parse_duration_ms, shown_value
 from ..client.operations.wording import count_of
+from ..client.queue_settings import START
 from ..client.structs import GroupDescription
 from ..proto.identifiers import TopicPartition
 from ..proto.problems import retention_warnings

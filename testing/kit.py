@@ -11,7 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, Unpack
 
-from ..client.admin.queue_setup import ATTEMPTS, BACKOFF, LOCK
+from ..client.queue_settings import ATTEMPTS, BACKOFF, LOCK
 from ..deploy.control.fault import Fault
 from ..deploy.control.rule_check import check_filters
 from ..deploy.control.timeline import timeline

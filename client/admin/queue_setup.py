@@ -1,4 +1,4 @@
-"""The method of Admin and AsyncAdmin that sets up a job queue, and the defaults of such a queue."""
+"""The method of Admin and AsyncAdmin that sets up a job queue."""
 
 from __future__ import annotations
 
@@ -18,31 +18,12 @@ from ...proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
+from ..queue_settings import ATTEMPTS, BACKOFF, BACKOFF_MAX, DEAD_LETTER_TOPIC, DEFAULTS, LOCK, TAKES_DEAD_LETTERS
 from ..structs import ConfigResource, ConfigResourceType, NewTopic
 from .delay_setup import AsyncDelayAdmin, create_topic, find_topic
 
 logger = logging.getLogger(__name__)
 
-START: Final = "share.auto.offset.reset"
-ISOLATION: Final = "share.isolation.level"
-ATTEMPTS: Final = "share.delivery.count.limit"
-LOCK: Final = "share.record.lock.duration.ms"
-BACKOFF: Final = "share.retry.backoff.ms"
-BACKOFF_MAX: Final = "share.retry.backoff.max.ms"
-DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
-COPY_RECORD: Final = "errors.deadletterqueue.copy.record.enable"
-TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
-"""A setting of topics."""
-
-DEFAULTS: Final = {
-    START: "earliest",
-    ISOLATION: "read_committed",
-    ATTEMPTS: "20",
-    LOCK: "30000",
-    BACKOFF: "5000",
-    BACKOFF_MAX: "3600000",
-    COPY_RECORD: "true",
-}
 _JOB_TOPIC: Final = {"retention.ms": str(14 * 86_400_000)}
 _DEAD_LETTERS: Final = {"retention.ms": str(30 * 86_400_000), TAKES_DEAD_LETTERS: "true"}
 _BATCH_BYTES: Final = "max.message.bytes"

@@ -7,7 +7,7 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.errors import GroupIdNotFoundError
-from ..admin.queue_setup import DEAD_LETTER_TOPIC, DEFAULTS
+from ..queue_settings import DEAD_LETTER_TOPIC, DEFAULTS
 from ..structs import ConfigResource, ConfigResourceType, GroupDescription
 
 if TYPE_CHECKING:

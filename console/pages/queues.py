@@ -11,10 +11,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ...client.admin.queue_setup import DEAD_LETTER_TOPIC
 from ...client.operations import queues
 from ...client.operations.dead_letters import PROGRESS_PREFIX
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
+from ...client.queue_settings import DEAD_LETTER_TOPIC
 from ...proto import dead_letter_headers
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings

@@ -22,11 +22,11 @@ from ....proto.errors import (
 from ....proto.identifiers import NONE_ID, RECORD_BATCH_BYTES_MAX, TopicPartition
 from ....proto.records.codec import DecodedRecord
 from ...admin import AsyncAdmin
-from ...admin.queue_setup import TAKES_DEAD_LETTERS
 from ...arguments import FOR_ANY_RECORD
 from ...async_consumer import AsyncConsumer
 from ...consume.positions import EARLIEST, LATEST
 from ...producer import AsyncProducer
+from ...queue_settings import TAKES_DEAD_LETTERS
 from ...structs import ConfigResource, ConfigResourceType, NewTopic, RecordMetadata, TopicInfo
 from .archive import Archive, ArchivedPartition, ArchivedTopic, Manifest
 from .restored import Restored
