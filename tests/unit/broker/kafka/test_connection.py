@@ -551,7 +551,7 @@ def synced(request: Any, context: Any) -> Any:
 async def begin_request(stack: AsyncExitStack, served: Serving, size: int, host: str) -> KafkaClient:
     """Sends the beginning of a request from this address, and returns when the broker has seen it."""
     reader, writer = await asyncio.open_connection(HOST, served.port, local_addr=(host, 0))
-    stack.callback(writer.transport.abort)
+    stack.callback(lambda: writer.transport.abort())  # keeps the writer, which closes when it is collected
     limits, peer = served.listener.limits, "{}:{}".format(*writer.get_extra_info("sockname"))
     refused = limits.paused.actions["refused"]
     writer.write(sync_group(size)[:5000])
