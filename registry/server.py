@@ -194,14 +194,18 @@ class RegistryServer:
 
 @contextmanager
 def _making_long_lived_objects() -> Iterator[None]:
-    """Pauses garbage collection, which would take a quarter of the load time, and later stall requests."""
-    thresholds = gc.get_threshold()
-    gc.set_threshold(_NEW_OBJECTS_AT_START, *thresholds[1:])
+    """Pauses garbage collection, which would take a quarter of the load time, and later stall requests.
+
+    Afterwards full collections are short, so they run more often than by default. Only they free the connections with
+    which logins were checked, and megabytes of those would pile up.
+    """
+    young, middle, _ = gc.get_threshold()
+    gc.set_threshold(_NEW_OBJECTS_AT_START)
     try:
         yield
         gc.freeze()
     finally:
-        gc.set_threshold(*thresholds)
+        gc.set_threshold(young, middle, 1)
 
 
 def _may_pass(error: KafkaError) -> bool:

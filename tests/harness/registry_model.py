@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from random import Random
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 
 class Model(NamedTuple):
@@ -27,10 +27,14 @@ class SetLevel(NamedTuple):
 
 
 Step = Register | Delete | SetLevel
+COMMON_TEXTS: Final = 3
 
 
-def choose(random: Random, model: Model) -> tuple[Step, Model]:
-    """A request that must succeed, and what the subject must then be. Some texts are common to all subjects."""
+def choose(random: Random, model: Model, new_one_in: int = 2) -> tuple[Step, Model]:
+    """A request that must succeed, and what the subject must then be.
+
+    One text in `new_one_in` is new. The others are common to all subjects.
+    """
     live = [number for number, (_, deleted) in model.versions.items() if not deleted]
     gone = [number for number in model.versions if number not in live]
     kind = random.choice(("register", "register", "level", "version", "version", "subject", "subject"))
@@ -46,7 +50,7 @@ def choose(random: Random, model: Model) -> tuple[Step, Model]:
     if kind == "level":
         level = None if model.level and random.random() < 0.5 else random.choice(("NONE", "FULL", "FORWARD"))
         return SetLevel(level), model._replace(level=level)
-    text = f"schema {random.randrange(random.choice((3, 10**9)))}"
+    text = f"schema {random.randrange(random.choice([COMMON_TEXTS] * (new_one_in - 1) + [10**9]))}"
     if (text, False) in model.versions.values():
         return Register(text), model
     others = {number: each for number, each in model.versions.items() if each != (text, True)}

@@ -32,13 +32,7 @@ SUBJECTS: Final = ("a", "b", ":.other:c", ":.other:d")
 INSTANCES: Final = 3
 TOMBSTONE_RETENTION_S: Final = 3
 WAIT_SECONDS_MAX: Final = 90
-_TOPIC_CONFIGS: Final = {
-    "cleanup.policy": "compact",
-    "flush.messages": "1",
-    "segment.bytes": "4000",
-    "min.cleanable.dirty.ratio": "0.01",
-    "delete.retention.ms": str(TOMBSTONE_RETENTION_S * 1000),
-}
+_TOPIC_CONFIGS: Final = {"cleanup.policy": "compact", "flush.messages": "1", "min.cleanable.dirty.ratio": "0.01"}
 _TIMEOUT_ERROR_CODE: Final = 50002
 
 
@@ -66,6 +60,11 @@ class RegistryWorkload(Workload):
     target_topics = (TOPIC,)
     awaited_writes = 20  # between two faults
     pause_s = 0.0  # of each writer, between two changes
+    new_one_in = 2  # of the schemas that are registered
+    topic_configs: Mapping[str, str] = {
+        "segment.bytes": "4000",
+        "delete.retention.ms": str(TOMBSTONE_RETENTION_S * 1000),
+    }
 
     def __init__(self, cluster: Cluster, options: Options, report: Report) -> None:
         super().__init__(cluster, options, report)
@@ -92,7 +91,7 @@ class RegistryWorkload(Workload):
 
     def start(self) -> None:
         with Admin(**self.cluster.connection("klamm")) as admin:
-            admin.create_topics([NewTopic(TOPIC, 1, 3, topic_configs=_TOPIC_CONFIGS)])
+            admin.create_topics([NewTopic(TOPIC, 1, 3, topic_configs={**_TOPIC_CONFIGS, **self.topic_configs})])
         self.instances = [self._new_instance(index) for index in range(INSTANCES)]
         self.urls = [instance.wait_until_ready() for instance in self.instances]
         self._writers = [self._pool.submit(self._write, subject) for subject in SUBJECTS]
@@ -128,6 +127,9 @@ class RegistryWorkload(Workload):
             if writer.done():
                 writer.result()
 
+    def after_change(self, random: Random) -> None:
+        """Does nothing here. It runs in the thread of the writer."""
+
     def read(self, random: Random, subject: str) -> Model:
         """Returns the subject as a random instance has it."""
         versions = {}
@@ -156,7 +158,7 @@ class RegistryWorkload(Workload):
     def _write(self, subject: str) -> Model:
         random, model = Random(f"{self.options.seed} {subject}"), Model({})
         while not self._stopping.wait(self.pause_s):
-            step, after = choose(random, model)
+            step, after = choose(random, model, self.new_one_in)
             response = self._send(random.choice(self.urls), *request_for(subject, step))
             self.report.counts["unknown" if response is None else "acknowledged"] += 1
             if response is None:  # if the request is still in flight, any later change makes it void
@@ -166,6 +168,7 @@ class RegistryWorkload(Workload):
             seen = self.read(random, subject)
             assert seen == after or (response is None and seen == model), f"{subject}: {model}, {step}, then {seen}"
             model = seen
+            self.after_change(random)
         return model
 
     def _send(self, url: str, method: str, path: str, body: Any) -> Any:

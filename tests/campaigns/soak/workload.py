@@ -10,17 +10,19 @@ from collections.abc import Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
-from itertools import count
+from itertools import count, product
+from random import Random
 from typing import Final
 
 import confluent_kafka
+from harness.registry_model import COMMON_TEXTS, Register
 from klamm.client import AsyncAdmin, Consumer, KafkaError
 
 from campaigns.clients.program import CONFLUENT, KLAMM
 from campaigns.clients.workload import ClientWorkload
 from campaigns.cluster.cluster import BROKERS, Cluster
 from campaigns.queues.workload import QueueWorkload
-from campaigns.registry.workload import RegistryWorkload
+from campaigns.registry.workload import RegistryWorkload, request_for
 from campaigns.soak.churn import PREFIX, RETAINED, Churn
 from campaigns.soak.sampler import Sampler
 from campaigns.workload import Options, Report, Workload
@@ -32,6 +34,7 @@ _SAMPLES: Final = 900
 _SAMPLE_EVERY_S: Final = (5.0, 10.0)
 _SWEEP_S_MAX: Final = 120.0
 _POLL_S: Final = 1.0
+_CHECKED_CHARACTERS: Final = 10_000
 
 
 class _SlowQueue(QueueWorkload):
@@ -41,8 +44,25 @@ class _SlowQueue(QueueWorkload):
 
 
 class _SlowRegistry(RegistryWorkload):
+    """A registry stores each id that was deleted permanently, so that it is never given out again. Such data would
+    look like a leak. So new schemas are rare here, and one subject in each context keeps the ids of the common ones.
+    """
+
     pause_s = 6.0
     awaited_writes = 4
+    new_one_in = 20
+    topic_configs: Mapping[str, str] = {"segment.bytes": "32768", "delete.retention.ms": "60000"}
+
+    def start(self) -> None:
+        super().start()
+        random = Random(self.options.seed)
+        for subject, number in product(("kept", ":.other:kept"), range(COMMON_TEXTS)):
+            self.repeat(random, *request_for(subject, Register(f"schema {number}")))
+
+    def after_change(self, random: Random) -> None:
+        """Lets the first instance parse a new schema without storing it, which fills its cache within an hour."""
+        method, _, body = request_for("kept", Register(f"{random.random()}".ljust(_CHECKED_CHARACTERS)))
+        self._send(self.urls[0], method, "/compatibility/subjects/kept/versions", body)
 
 
 class SoakWorkload(ClientWorkload):
