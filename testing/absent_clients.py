@@ -36,7 +36,12 @@ def absent_members(looks: Collection[Mapping[str, Any]]) -> tuple[dict[Member, s
 
 
 def closed_producers(looks: Collection[Mapping[str, Any]]) -> list[str]:
-    """The transactional ids whose producers have closed the connections of their last requests to all brokers."""
-    states = [(name, state) for look in looks for name, _, state in look["producers"]]
+    """The transactional ids whose producers have closed the connections of their last requests to all brokers.
+
+    An earlier producer with the same id does not count, even if it is still connected to another broker.
+    """
+    reports = sorted(each for look in looks for each in look["producers"])
+    starts = {name: started for name, started, _, _ in reports}  # the latest one wins
+    states = [(name, state) for name, _, began, state in reports if began >= starts[name]]
     is_open = {name for name, state in states if state in ("alive", "held")}
     return sorted({name for name, state in states if state == "closed"} - is_open)

@@ -7,6 +7,7 @@ process.
 from __future__ import annotations
 
 import os
+import select
 import socket
 import stat
 import struct
@@ -67,6 +68,11 @@ def connected_tcp_ports() -> set[int]:
 
     def note(found: socket.socket) -> None:
         port = found.getpeername()[1]
+        if sys.platform == "linux":  # it also shows an end behind bytes that nobody has read yet
+            end = select.poll()
+            end.register(found, select.POLLRDHUP)
+            if end.poll(0):
+                return
         with suppress(BlockingIOError):
             if sys.platform != "win32" and not found.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
                 return

@@ -27,6 +27,7 @@ _LOOP_ROUNDS: Final = 3
 class _Last(NamedTuple):
     request: SeenRequest
     heard_s: float  # when the coordinator last answered the client; 0: never
+    started: float = 0  # when the last InitProducerId began, with which a producer takes over a transactional id
 
 
 class Clients:
@@ -45,7 +46,7 @@ class Clients:
             self._note_sent_away(request)
         if request.group is not None and request.member_id and request.api in _MEMBER_APIS:
             _remember(self._members, (request.group, request.member_id), request)
-        elif request.transactional_id is not None:
+        elif request.transactional_id is not None and request.api != "DescribeTransactions":  # anybody can ask that
             _remember(self._producers, request.transactional_id, request)
 
     def _note_sent_away(self, request: SeenRequest) -> None:
@@ -74,7 +75,7 @@ class Clients:
 
         return {
             "members": [[*member, *state(last.request)] for member, last in self._members.items()],
-            "producers": [[name, *state(last.request)] for name, last in self._producers.items()],
+            "producers": [[name, last.started, *state(last.request)] for name, last in self._producers.items()],
         }
 
 
@@ -97,6 +98,7 @@ def _remember(lasts: dict[K, _Last], key: K, request: SeenRequest) -> None:
     before = lasts.pop(key, _Last(request, 0))
     is_heard = request.outcome == "answered" and request.error not in _SENT_AWAY
     heard_s = request.answered if is_heard and request.answered is not None else before.heard_s
-    lasts[key] = _Last(request if request.began >= before.request.began else before.request, heard_s)
+    started = max(before.started, request.began if request.api == "InitProducerId" else 0)
+    lasts[key] = _Last(request if request.began >= before.request.began else before.request, heard_s, started)
     if len(lasts) > REMEMBERED_MAX:
         del lasts[next(iter(lasts))]

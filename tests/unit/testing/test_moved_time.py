@@ -45,8 +45,14 @@ def test_who_is_absent(states: list[str], quiet_ms: int, is_connected: bool | No
 
 
 def test_a_producer_is_gone_when_no_broker_has_its_connection() -> None:
-    first = {"producers": [["dead", 1, "closed"], ["restarted", 1, "closed"], ["moving", 1, "moved"]]}
-    assert closed_producers([first, {"producers": [["restarted", 2, "alive"], ["dead", 0, "moved"]]}]) == ["dead"]
+    first = {"producers": [["dead", 0, 1, "closed"], ["restarted", 0, 1, "closed"], ["moving", 0, 1, "moved"]]}
+    second = {"producers": [["restarted", 0, 2, "alive"], ["dead", 0, 0, "moved"]]}
+    assert closed_producers([first, second]) == ["dead"]
+
+
+def test_a_fenced_producer_that_is_still_connected_does_not_keep_its_dead_successor_alive() -> None:
+    coordinator, old_leader = {"producers": [["shop", 5, 6, "closed"]]}, {"producers": [["shop", 0, 2, "alive"]]}
+    assert closed_producers([coordinator, old_leader]) == ["shop"]
 
 
 def test_a_broker_is_waited_for_until_it_is_fenced() -> None:

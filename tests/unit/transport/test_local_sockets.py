@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import subprocess
 import sys
@@ -9,7 +10,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from klamm.transport.local_sockets import close_connections_to_nodes, widen_local_sockets
+from klamm.transport.local_sockets import close_connections_to_nodes, connected_tcp_ports, widen_local_sockets
 
 
 def buffer_of(one: socket.socket) -> int:
@@ -59,3 +60,17 @@ def test_connections_to_other_processes_are_closed_and_no_others() -> None:
                 assert to_itself.recv(100) == b"open"
             with socket.socket(socket.AF_UNIX) as late:
                 late.connect(path)  # it still listens
+
+
+@pytest.mark.skipif(not hasattr(select, "POLLRDHUP"), reason="only Linux shows an end behind unread bytes")
+def test_a_connection_is_closed_even_if_its_last_bytes_are_not_read_yet() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+        accepted, (_, port) = server.accept()
+        with accepted:
+            client.sendall(b"last words")
+            assert port in connected_tcp_ports()
+            client.close()
+            end = select.poll()
+            end.register(accepted, select.POLLRDHUP)
+            assert end.poll(30_000)
+            assert port not in connected_tcp_ports()

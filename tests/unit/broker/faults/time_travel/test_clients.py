@@ -34,3 +34,11 @@ def test_the_state_of_a_member(later: list[SeenRequest], held: list[SeenRequest]
         clients.saw(request)
     [(*member, _, state)] = asyncio.run(clients.report())["members"]
     assert (member, state) == (["g", "m"], expected)
+
+
+def test_a_question_about_a_transaction_is_no_sign_of_its_producer() -> None:
+    start = replace(BEAT, api="InitProducerId", group=None, member_id=None, transactional_id="shop")
+    clients = Clients(lambda connection: connection != start.connection, list)
+    for request in (start, replace(start, began=3, api="DescribeTransactions", connection=8)):
+        clients.saw(request)
+    assert asyncio.run(clients.report())["producers"] == [["shop", 1, 1, "closed"]]
