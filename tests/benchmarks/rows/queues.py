@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from typing import Final
 
 from benchmarks import loads, usage
@@ -71,29 +72,37 @@ def jobs(work: Work) -> Iterator[Sample]:
 
 
 def waiting(work: Work) -> Iterator[Sample]:
-    """One broker has a topic that is set up for delays. One worker of the SDK takes 10,000 due jobs, and waits until
-    each accept is stored; that is done twice, and the second run counts. Then 1,000,000 jobs of 100 B are scheduled for
-    1 to 30 days, and the same is measured again. Memory is the growth of the cluster's resident memory (RSS). Last,
-    2,000 jobs are delayed by 1 to 25 s, and a consumer notes how late they arrive. None may be early."""
-    topic, count, rates, memory = work.topic(1), work.count(10_000), [], []
+    """Two clusters of one broker each have a topic that is set up for delays. In one, 1,000,000 jobs of 100 B are
+    scheduled for 1 to 30 days. One worker of the SDK takes 1,000 due jobs, and waits until each accept is stored; that
+    is done seven times on each cluster in turn, and the first time does not count. Memory is the difference of the
+    clusters' resident memory (RSS). Last, 2,000 jobs are delayed by 1 to 25 s, and a consumer notes how late they
+    arrive. None may be early."""
+    count, million = work.count(1_000), work.count(1_000_000)
 
-    def send(mode: str, number: int) -> list[float]:
+    def send(to: Work, mode: str, number: int) -> list[float]:
         return loads.run(
-            loads.program("delayed_sender", work.klamm.sdk_servers, topic, mode, number, python=work.python)
+            loads.program("delayed_sender", to.klamm.sdk_servers, topics[to], mode, number, python=work.python)
         )
 
-    for scheduled in (0, work.count(1_000_000)):
-        if (found := send("fill", scheduled)) != [scheduled]:
-            raise loads.ClientError(f"{found[0]:.0f} of {scheduled} jobs are scheduled")
+    with closing(work.side.start_cluster(1)) as empty:
+        topics = {empty: empty.topic(1), work: work.topic(1)}
+        for side, scheduled in ((empty, 0), (work, million)):
+            if (found := send(side, "fill", scheduled)) != [scheduled]:
+                raise loads.ClientError(f"{found[0]:.0f} of {scheduled} jobs are scheduled")
         usage.wait_until_quiet(work.pids())
-        rates.append([count / _drain(work, count, workers=1, job_ms=0, topic=topic)[0] for _ in range(2)][1])
-        memory.append(usage.memory(work.pids()).rss_mb)
-    least, median, most = send("time", 2_000)
+        turns = [
+            [count / _drain(side, count, workers=1, job_ms=0, topic=topics[side])[0] for side in topics]
+            for _ in range(7)
+        ]
+        memory = [usage.memory(side.pids()).rss_mb for side in topics]
+    least, median, most = send(work, "time", 2_000)
     if least < 0:
         raise loads.ClientError(f"a job was {-least:.3f} s early")
     yield Sample("more memory", memory[1] - memory[0], "MB")
-    yield Sample("due jobs, none waiting", rates[0], "jobs/s")
-    yield Sample("due jobs beside the waiting ones", rates[1], "jobs/s")
+    for alone, beside in turns[1:]:
+        yield Sample("due jobs, none waiting", alone, "jobs/s")
+        yield Sample("due jobs beside the waiting ones", beside, "jobs/s")
+        yield Sample("due jobs, beside them / none waiting", beside / alone, "times")
     yield Sample("lateness, median", median, "s")
     yield Sample("lateness, 99th percentile", most, "s")
 
