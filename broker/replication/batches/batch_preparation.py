@@ -13,10 +13,13 @@ becomes the topic's (`topic_compression.py`).
 from __future__ import annotations
 
 import asyncio
+import os
+import sys
 from collections.abc import Callable, Generator
-from contextlib import nullcontext
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from ....cluster.topic_config import TopicConfig
 from ....proto.errors import InvalidRecordError
@@ -125,12 +128,22 @@ class BatchPreparation:
             return None
 
 
+def _lower_priority() -> None:
+    """One client can keep a codec busy, and the event loop may share its core. Only Linux has priorities by thread."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            os.nice(10)
+
+
+_CODEC_THREADS: Final = ThreadPoolExecutor(thread_name_prefix="codec", initializer=_lower_priority)
+
+
 async def in_thread(work: Callable[[], T]) -> T:
-    """Runs `work` in a thread and returns its result.
+    """Runs `work` in a thread with a low priority, and returns its result.
 
     If this is cancelled, it still waits for the thread to end, so that two never run at the same time.
     """
-    future = asyncio.ensure_future(asyncio.to_thread(work))
+    future = asyncio.get_running_loop().run_in_executor(_CODEC_THREADS, work)
     try:
         return await shielded(future)
     except asyncio.CancelledError:
