@@ -62,6 +62,7 @@ async def refuse_jobs(world: DelayWorld) -> None:
 
 async def fast_clock(world: DelayWorld) -> None:
     """A broker's clock jumps ahead, by less than what counts as a wrong clock."""
+    world.clocks_jumped = True  # a new coordinator goes by its clock, and may time a transaction out
     world.random.choice(list(world.brokers.values())).clock.wall_offset_ms += 25_000
 
 
