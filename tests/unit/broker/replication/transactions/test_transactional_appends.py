@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from harness.virtual_loop import VirtualLoop, run_virtual
+from klamm.broker.replication.batches import batch_preparation
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.joins import RESPONSE_TIMEOUT_SECONDS
 from klamm.broker.replication.transactions.verification import AddedPartition, ProducerTransaction, VerificationRequest
@@ -160,7 +161,7 @@ def test_t11_a_marker_while_a_batch_is_prepared_keeps_it_out(monkeypatch: pytest
         await prepared.wait()
         return do(*arguments)
 
-    monkeypatch.setattr(asyncio, "to_thread", to_thread)
+    monkeypatch.setattr(batch_preparation, "in_thread", to_thread)
 
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0, transaction=V1)).base_offset == 0
