@@ -84,6 +84,12 @@ def topic_id(text: str) -> str:
     return text
 
 
+def printable(text: str) -> str:
+    if not text.isprintable():
+        raise ValueError("must be printable text")
+    return text
+
+
 def choice(*allowed: str, hint: str = "") -> Callable[[str], ConfigValue]:
     """Returns a parser that accepts one of these words."""
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from ..proto.copies import COPY_OF, read_only_message
 from ..proto.delays import BINDING, LADDER_SUFFIX, REQUIRED_SETTINGS, SUFFIXES, setup_advice
 from ..proto.errors import InvalidTopicError
 from ..proto.identifiers import TopicId
@@ -46,6 +47,9 @@ def route_of(image: MetadataImage, name: str) -> Route:
         )
     if image.topic_overrides(ladder).get(BINDING) != str(topic.topic_id):
         raise InvalidTopicError(f"{ladder!r} is missing, or belongs to another topic. {setup_advice(target)}")
+    for each in (target, name, ladder):
+        if image.topic_overrides(each).get(COPY_OF):
+            raise InvalidTopicError(read_only_message(each))
     return Route(topic.topic_id, image.topics[ladder].topic_id)
 
 

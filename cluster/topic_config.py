@@ -18,6 +18,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final
 
+from ..proto.copies import COPY_OF
 from ..proto.delays import BINDING
 from ..proto.errors import ErrorCode
 from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH, RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
@@ -31,6 +32,7 @@ from .config_key import (
     cleanup_policy,
     fixed_key,
     number_key,
+    printable,
     ratio,
     throttled_replicas,
     topic_id,
@@ -136,6 +138,16 @@ _DEFINITIONS: Final = (
         4096,
         "log.index.interval.bytes",
         "The number of bytes of log between two entries of the offset index.",
+    ),
+    ConfigKey(
+        COPY_OF,
+        "string",
+        printable,
+        "",
+        "Makes the topic a read-only copy of the source that this names, without retention. `klamm migrate copy` and "
+        "`klamm restore` set it when they create a topic. Later, it can only be removed, as `klamm migrate promote` "
+        "does.",
+        "",
     ),
     ConfigKey(
         "leader.replication.throttled.replicas",
@@ -368,6 +380,7 @@ class TopicConfig:
     flush_ms: int
     follower_replication_throttled_replicas: str
     index_interval_bytes: int
+    klamm_copy_of: str  # not empty in a read-only copy
     leader_replication_throttled_replicas: str
     max_compaction_lag_ms: int
     max_decompressed_message_bytes: int

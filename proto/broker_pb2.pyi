@@ -743,12 +743,15 @@ class TopicDescription(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     IS_INTERNAL_FIELD_NUMBER: _builtins.int
     DELAYS_FOR_FIELD_NUMBER: _builtins.int
+    IS_COPY_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.bytes
     error_code: _builtins.int
     is_internal: _builtins.bool
     delays_for: _builtins.str
     """of an inbox or a ladder: its setting delay.topic.id"""
+    is_copy: _builtins.bool
+    """it has the setting klamm.copy.of, and is read-only"""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionDescription]: ...
     def __init__(
@@ -760,10 +763,11 @@ class TopicDescription(_message.Message):
         partitions: _abc.Iterable[Global___PartitionDescription] | None = ...,
         is_internal: _builtins.bool = ...,
         delays_for: _builtins.str = ...,
+        is_copy: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delays_for", b"delays_for", "error_code", b"error_code", "is_internal", b"is_internal", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delays_for", b"delays_for", "error_code", b"error_code", "is_copy", b"is_copy", "is_internal", b"is_internal", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4161,6 +4165,74 @@ class DeleteRecordsResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DeleteRecordsResponse: _TypeAlias = DeleteRecordsResponse  # noqa: Y015
+
+@_typing.final
+class AppendCopyRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    EXPECTED_END_FIELD_NUMBER: _builtins.int
+    BATCHES_FIELD_NUMBER: _builtins.int
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    MISSING_BYTES_FIELD_NUMBER: _builtins.int
+    PIECE_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    expected_end: _builtins.int
+    """nothing is appended unless the log ends here"""
+    batches: _builtins.bytes
+    """complete, with rising offsets, perhaps with gaps"""
+    start_offset: _builtins.int
+    """if it is after expected_end, the log starts here afterwards"""
+    timeout_ms: _builtins.int
+    """how long to wait for the followers"""
+    missing_bytes: _builtins.int
+    """Only for AppendLargeCopy. The first request says how much of `batches` is to come, and the others have only a piece."""
+    piece: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        expected_end: _builtins.int = ...,
+        batches: _builtins.bytes = ...,
+        start_offset: _builtins.int = ...,
+        timeout_ms: _builtins.int = ...,
+        missing_bytes: _builtins.int = ...,
+        piece: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "expected_end", b"expected_end", "missing_bytes", b"missing_bytes", "partition", b"partition", "piece", b"piece", "start_offset", b"start_offset", "timeout_ms", b"timeout_ms", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AppendCopyRequest: _TypeAlias = AppendCopyRequest  # noqa: Y015
+
+@_typing.final
+class AppendCopyResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    end_offset: _builtins.int
+    """of the log; it is committed"""
+    def __init__(
+        self,
+        *,
+        end_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AppendCopyResponse: _TypeAlias = AppendCopyResponse  # noqa: Y015
 
 @_typing.final
 class GiveUpDamagedRequest(_message.Message):

@@ -166,6 +166,16 @@ class BrokerStub(object):
                 request_serializer=klamm_dot_proto_dot_broker__pb2.DeleteRecordsRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.DeleteRecordsResponse.FromString,
                 )
+        self.AppendCopy = channel.unary_unary(
+                '/klamm.v1.Broker/AppendCopy',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.FromString,
+                )
+        self.AppendLargeCopy = channel.stream_unary(
+                '/klamm.v1.Broker/AppendLargeCopy',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.FromString,
+                )
         self.GiveUpDamaged = channel.unary_unary(
                 '/klamm.v1.Broker/GiveUpDamaged',
                 request_serializer=klamm_dot_proto_dot_broker__pb2.GiveUpDamagedRequest.SerializeToString,
@@ -526,6 +536,20 @@ class BrokerServicer(object):
 
     def DeleteRecords(self, request, context):
         """The leader moves the start of its logs forward, and waits until all live replicas have followed (KIP-107).
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AppendCopy(self, request, context):
+        """The leader of a topic that is a copy appends batches at the offsets that they have at its source.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AppendLargeCopy(self, request_iterator, context):
+        """The same for more than 16 MiB, in pieces.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -893,6 +917,16 @@ def add_BrokerServicer_to_server(servicer, server):
                     servicer.DeleteRecords,
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.DeleteRecordsRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.DeleteRecordsResponse.SerializeToString,
+            ),
+            'AppendCopy': grpc.unary_unary_rpc_method_handler(
+                    servicer.AppendCopy,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.SerializeToString,
+            ),
+            'AppendLargeCopy': grpc.stream_unary_rpc_method_handler(
+                    servicer.AppendLargeCopy,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.SerializeToString,
             ),
             'GiveUpDamaged': grpc.unary_unary_rpc_method_handler(
                     servicer.GiveUpDamaged,
@@ -1576,6 +1610,40 @@ class Broker(object):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/DeleteRecords',
             klamm_dot_proto_dot_broker__pb2.DeleteRecordsRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.DeleteRecordsResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def AppendCopy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/AppendCopy',
+            klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def AppendLargeCopy(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_unary(request_iterator, target, '/klamm.v1.Broker/AppendLargeCopy',
+            klamm_dot_proto_dot_broker__pb2.AppendCopyRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.AppendCopyResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

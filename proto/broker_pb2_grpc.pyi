@@ -86,6 +86,10 @@ class BrokerStub:
     AlterReplicaLogDirs: _grpc.UnaryUnaryMultiCallable[_broker_pb2.AlterReplicaLogDirsRequest, _broker_pb2.AlterReplicaLogDirsResponse]
     DeleteRecords: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DeleteRecordsRequest, _broker_pb2.DeleteRecordsResponse]
     """The leader moves the start of its logs forward, and waits until all live replicas have followed (KIP-107)."""
+    AppendCopy: _grpc.UnaryUnaryMultiCallable[_broker_pb2.AppendCopyRequest, _broker_pb2.AppendCopyResponse]
+    """The leader of a topic that is a copy appends batches at the offsets that they have at its source."""
+    AppendLargeCopy: _grpc.StreamUnaryMultiCallable[_broker_pb2.AppendCopyRequest, _broker_pb2.AppendCopyResponse]
+    """The same for more than 16 MiB, in pieces."""
     GiveUpDamaged: _grpc.UnaryUnaryMultiCallable[_broker_pb2.GiveUpDamagedRequest, _broker_pb2.GiveUpDamagedResponse]
     """The leader makes empty offsets of the damaged records that no replica has intact."""
     ListSetAside: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]
@@ -185,6 +189,10 @@ class BrokerAsyncStub(BrokerStub):
     AlterReplicaLogDirs: _aio.UnaryUnaryMultiCallable[_broker_pb2.AlterReplicaLogDirsRequest, _broker_pb2.AlterReplicaLogDirsResponse]  # type: ignore[assignment]
     DeleteRecords: _aio.UnaryUnaryMultiCallable[_broker_pb2.DeleteRecordsRequest, _broker_pb2.DeleteRecordsResponse]  # type: ignore[assignment]
     """The leader moves the start of its logs forward, and waits until all live replicas have followed (KIP-107)."""
+    AppendCopy: _aio.UnaryUnaryMultiCallable[_broker_pb2.AppendCopyRequest, _broker_pb2.AppendCopyResponse]  # type: ignore[assignment]
+    """The leader of a topic that is a copy appends batches at the offsets that they have at its source."""
+    AppendLargeCopy: _aio.StreamUnaryMultiCallable[_broker_pb2.AppendCopyRequest, _broker_pb2.AppendCopyResponse]  # type: ignore[assignment]
+    """The same for more than 16 MiB, in pieces."""
     GiveUpDamaged: _aio.UnaryUnaryMultiCallable[_broker_pb2.GiveUpDamagedRequest, _broker_pb2.GiveUpDamagedResponse]  # type: ignore[assignment]
     """The leader makes empty offsets of the damaged records that no replica has intact."""
     ListSetAside: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListSetAsideRequest, _broker_pb2.ListSetAsideResponse]  # type: ignore[assignment]
@@ -461,6 +469,22 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.DeleteRecordsResponse, _abc.Awaitable[_broker_pb2.DeleteRecordsResponse]]:
         """The leader moves the start of its logs forward, and waits until all live replicas have followed (KIP-107)."""
+
+    @_abc_1.abstractmethod
+    def AppendCopy(
+        self,
+        request: _broker_pb2.AppendCopyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.AppendCopyResponse, _abc.Awaitable[_broker_pb2.AppendCopyResponse]]:
+        """The leader of a topic that is a copy appends batches at the offsets that they have at its source."""
+
+    @_abc_1.abstractmethod
+    def AppendLargeCopy(
+        self,
+        request_iterator: _MaybeAsyncIterator[_broker_pb2.AppendCopyRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.AppendCopyResponse, _abc.Awaitable[_broker_pb2.AppendCopyResponse]]:
+        """The same for more than 16 MiB, in pieces."""
 
     @_abc_1.abstractmethod
     def GiveUpDamaged(

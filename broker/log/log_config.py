@@ -36,7 +36,7 @@ class LogConfig:
     @classmethod
     def from_topic_config(cls, topic_config: TopicConfig) -> LogConfig:
         """Takes the settings that logs need from those of their topic."""
-        deleted = topic_config.deleted
+        deleted = topic_config.deleted and not topic_config.klamm_copy_of  # a copy follows the start of its source
         max_lag_ms = topic_config.max_compaction_lag_ms
         segment_ms = topic_config.segment_ms
         if topic_config.compacted:  # the active segment is never compacted, so its age is limited

@@ -235,6 +235,22 @@ class LeaderReplica:
             self._appended(len(records), now_ms)
         return appended
 
+    def append_copy(self, batches: bytearray, *, gaps: bool) -> None:
+        """Appends batches that have their offsets and this leader's epoch already (`copies.py`).
+
+        :raises KafkaStorageError: as `append`, but some of the batches may have been appended.
+        """
+        log, clock, end_offset = self._log, self._host.clock, self._log.log_end_offset
+        if log.disk.free_bytes - len(batches) < log.disk.client_floor:
+            log.disk.check(is_copy=False, is_own_state=False)
+        try:
+            log.append_as_follower(memoryview(batches), now_ms=clock.wall_ms(), gaps=gaps, is_from_source=True)
+        finally:
+            if log.log_end_offset > end_offset:
+                if clock.wall_ms() >= self.append_times.next_ms:
+                    self.append_times.note(clock.wall_ms(), end_offset)
+                self._appended(len(batches), clock.monotonic_ms())
+
     def _appended(self, size_bytes: int, now_ms: int) -> None:
         self._log.disk.free_bytes -= size_bytes
         self._note_uncommitted(self._log.log_end_offset, size_bytes)

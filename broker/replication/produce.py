@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from ...cluster.clock import Clock
+from ...proto.copies import read_only_message
 from ...proto.errors import (
     ErrorCode,
     KafkaError,
@@ -175,6 +176,9 @@ class Appender:
         if acks not in (ACKS_ALL, 0, 1):
             partition.traffic.produce_failed()
             return ProduceOutcome(ErrorCode.INVALID_REQUIRED_ACKS, ErrorCode.INVALID_REQUIRED_ACKS.message), None, None
+        if partition.config.klamm_copy_of:
+            partition.traffic.produce_failed()
+            return ProduceOutcome(ErrorCode.POLICY_VIOLATION, read_only_message(partition.topic)), None, None
         if acks == ACKS_ALL and state.under_min_isr:
             message = f"{state.in_sync_count} in sync, min.insync.replicas is {state.min_isr}"
             return self._refuse(request, ErrorCode.NOT_ENOUGH_REPLICAS, message, now_ms), None, None
@@ -279,6 +283,12 @@ class Appender:
         if not isinstance(found, ErrorCode):
             found[1].guards.added(added)
 
+    def coordinator_epoch(self, topic_partition: TopicPartition, producer_id: ProducerId) -> int:
+        """The coordinator epoch of a producer's last marker in the local replica; -1 if none is known."""
+        partition = self._partitions.get(topic_partition.topic, topic_partition.partition)
+        known = None if partition is None else partition.log.producer_states.get(producer_id)
+        return -1 if known is None else known.coordinator_epoch
+
     def append_marker(
         self,
         topic_partition: TopicPartition,
@@ -329,6 +339,8 @@ class Appender:
         partition, leader = found
         if leader.state.under_min_isr:
             return ErrorCode.NOT_ENOUGH_REPLICAS
+        if partition.config.klamm_copy_of and partition.log.open_transaction(marker.producer_id) is None:
+            return leader, partition.log.log_end_offset  # its batches were refused, and the offsets are the source's
         try:
             return leader, leader.append_marker(marker, version, self._clock.monotonic_ms(), self._clock.wall_ms())
         except KafkaStorageError as error:

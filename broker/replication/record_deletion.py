@@ -102,7 +102,7 @@ def _begin(deletion: RecordDeletion, find_leading: FindLeading) -> _Waiting | Er
     if isinstance(found, ErrorCode):
         return found
     partition, leader = found
-    if partition.config.compacted and not partition.config.deleted:
+    if partition.config.compacted and not partition.config.deleted and not partition.config.klamm_copy_of:
         return ErrorCode.POLICY_VIOLATION  # compaction promises to keep the last record of each key
     wanted = deletion.before_offset
     offset = partition.high_watermark if wanted == TO_HIGH_WATERMARK else Offset(wanted)

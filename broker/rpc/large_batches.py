@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from typing import Final
 from weakref import WeakValueDictionary
 
-from ...proto.broker_pb2 import ProduceRequest
+from ...proto.broker_pb2 import AppendCopyRequest, ProduceRequest
 from ...proto.errors import InvalidRequestError, RequestTimedOutError
 from ...proto.records.batch import HEADER_SIZE, parse_header
 
@@ -52,14 +53,20 @@ class LargeBatches:
         :raises RequestTimedOutError: the pieces take too long.
         """
         missing_bytes = _missing_bytes(first)
-        pieces = _pieces(requests, missing_bytes)
+        pieces = pieces_of(requests, missing_bytes)
         if not takes(first, len(first.partitions[0].records) + missing_bytes):
             async for _ in pieces:
                 pass
             await begin(first)
             return
+        async with self.turn(user):
+            await begin(_completed(first, await joined(first.partitions[0].records, pieces)))
+
+    @asynccontextmanager
+    async def turn(self, user: str) -> AsyncIterator[None]:
+        """Waits until this user may have a large batch in memory."""
         async with self._turns_of.setdefault(user, asyncio.Semaphore(AT_ONCE_PER_USER_MAX)), self._turns:
-            await begin(await _joined(first, pieces))
+            yield
 
 
 def _missing_bytes(first: ProduceRequest) -> int:
@@ -69,7 +76,9 @@ def _missing_bytes(first: ProduceRequest) -> int:
     return size_bytes - len(beginning)
 
 
-async def _pieces(requests: AsyncIterator[ProduceRequest], missing_bytes: int) -> AsyncIterator[bytes]:
+async def pieces_of(
+    requests: AsyncIterator[ProduceRequest | AppendCopyRequest], missing_bytes: int
+) -> AsyncIterator[bytes]:
     while missing_bytes:
         request = await anext(requests, None)
         piece = b"" if request is None else request.piece
@@ -79,19 +88,22 @@ async def _pieces(requests: AsyncIterator[ProduceRequest], missing_bytes: int) -
         yield piece
 
 
-async def _joined(first: ProduceRequest, pieces: AsyncIterator[bytes]) -> ProduceRequest:
-    parts = bytearray(first.partitions[0].records)  # a list of tiny pieces would take many times their size
+async def joined(beginning: bytes, pieces: AsyncIterator[bytes]) -> bytes:
+    parts = bytearray(beginning)  # a list of tiny pieces would take many times their size
     try:
         async with asyncio.timeout(ARRIVAL_SECONDS_MAX):
             async for piece in pieces:
                 parts += piece
-        batch = bytes(parts)
+        return bytes(parts)
     except TimeoutError:
         raise RequestTimedOutError(f"a large batch did not arrive within {ARRIVAL_SECONDS_MAX:g} s") from None
     finally:
         parts.clear()  # a traceback would keep them
-    joined = ProduceRequest()  # gRPC and its guards keep `first` for some time
-    joined.CopyFrom(first)
-    joined.is_incomplete = False
-    joined.partitions[0].records = batch
-    return joined
+
+
+def _completed(first: ProduceRequest, batch: bytes) -> ProduceRequest:
+    request = ProduceRequest()  # gRPC and its guards keep `first` for some time
+    request.CopyFrom(first)
+    request.is_incomplete = False
+    request.partitions[0].records = batch
+    return request

@@ -51,6 +51,7 @@ from .admin import NAMES_PER_REQUEST_MAX, AdminCommands
 from .client_listing import ClientListingCalls, Listeners
 from .client_memory import GrpcMemory
 from .clients import ServedParts
+from .copies import CopyCalls
 from .description import leader_hint
 from .errors import Context, abort, check_count
 from .large_batches import LargeBatches, size_of
@@ -118,6 +119,7 @@ def _fetch_of(request: broker_pb2.FetchRequest, max_bytes: int) -> ReplicaFetch:
 
 class BrokerService(
     ClientListingCalls,
+    CopyCalls,
     SecurityCalls,
     ReplicaCalls,
     ShareOffsetCalls,

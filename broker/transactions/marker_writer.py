@@ -74,8 +74,8 @@ class MarkerWriter:
         epoch_max = _coordinator_epoch_max(self._image())
         writes: list[asyncio.Future[ErrorCode]] = []
         for transaction in transactions:
-            refusal = _refusal(transaction.marker, epoch_max)
             for partition, leader_epoch in transaction.targets():
+                refusal = self._refusal(transaction.marker, partition, epoch_max)
                 written = _refused(refusal) if refusal else self._write(transaction, partition, leader_epoch)
                 writes.append(asyncio.ensure_future(written))
                 await time_slice.pause()
@@ -85,6 +85,17 @@ class MarkerWriter:
         """These partitions belong to a transaction now, so that batches of its producer may be appended."""
         for topic, number, topic_id in partitions:
             self._appender.partition_added(TopicPartition(topic, number), topic_id, added)
+
+    def _refusal(self, marker: TransactionMarker, partition: TransactionPartition, epoch_max: LeaderEpoch) -> ErrorCode:
+        """Why the marker must not be written; NONE if it may be. A copied log has the epochs of another cluster."""
+        if marker.producer_id < 0:
+            return ErrorCode.INVALID_REQUEST
+        if marker.coordinator_epoch <= epoch_max:
+            return ErrorCode.NONE
+        known = self._appender.coordinator_epoch(
+            TopicPartition(partition.topic, partition.partition), marker.producer_id
+        )
+        return ErrorCode.NONE if marker.coordinator_epoch == known else ErrorCode.UNKNOWN_LEADER_EPOCH
 
     def _write(
         self, transaction: EndedTransaction, partition: TransactionPartition, leader_epoch: LeaderEpoch | None
@@ -99,13 +110,6 @@ class MarkerWriter:
         )
         written.add_done_callback(lambda _: attempt.end(has_response=not written.cancelled()))
         return written
-
-
-def _refusal(marker: TransactionMarker, epoch_max: LeaderEpoch) -> ErrorCode:
-    """Why the marker must not be written; NONE if it may be."""
-    if marker.producer_id < 0:
-        return ErrorCode.INVALID_REQUEST
-    return ErrorCode.NONE if marker.coordinator_epoch <= epoch_max else ErrorCode.UNKNOWN_LEADER_EPOCH
 
 
 async def _refused(error: ErrorCode) -> ErrorCode:

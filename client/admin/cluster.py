@@ -505,6 +505,7 @@ class Admin:
     ensure_delays = _blocking(AsyncAdmin.ensure_delays)
     delete_topics = _blocking(AsyncAdmin.delete_topics)
     delete_records = _blocking(AsyncAdmin.delete_records)
+    append_copy = _blocking(AsyncAdmin.append_copy)
     create_partitions = _blocking(AsyncAdmin.create_partitions)
     list_topics = _blocking(AsyncAdmin.list_topics)
     describe_topics = _blocking(AsyncAdmin.describe_topics)

@@ -1,4 +1,4 @@
-"""The method of Admin and AsyncAdmin that deletes the oldest records of partitions (KIP-107)."""
+"""The methods of Admin and AsyncAdmin that delete the oldest records of partitions (KIP-107), and append to copies."""
 
 from __future__ import annotations
 
@@ -6,17 +6,19 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from ...proto.broker_pb2 import DeleteRecordsRequest, DeleteRecordsResponse
-from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, error_for
-from ...proto.identifiers import TopicPartition
+from ...proto.broker_pb2 import AppendCopyRequest, DeleteRecordsRequest, DeleteRecordsResponse
+from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError, error_for
+from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX, TopicId, TopicPartition
 from ..config import CommonConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient
+from ..network.leader import with_leader
 from ..structs import Partition
 
 _WAIT_MS: Final = 3000
 """How long a leader waits for its followers. Short, so that a leader that hangs is noticed; the call is repeated."""
 _CALL_MARGIN_MS: Final = 2000
+_PIECE_BYTES: Final = 4 * 1024 * 1024
 REASONS: Final = {
     ErrorCode.POLICY_VIOLATION: "the topic is compacted; records can be deleted only if cleanup.policy includes delete",
     ErrorCode.INVALID_TOPIC_EXCEPTION: "the records of an internal topic cannot be deleted",
@@ -59,6 +61,49 @@ class AsyncRecordAdmin:
             if pending:
                 await asyncio.sleep(backoff.next_ms() / 1000)
         return starts
+
+    async def append_copy(
+        self,
+        partition: TopicPartition,
+        topic_id: TopicId,
+        expected_end: int,
+        batches: bytes = b"",
+        *,
+        start_offset: int = 0,
+    ) -> int:
+        """Appends record batches of another log at their own offsets, and returns the committed end of the partition.
+
+        The topic must have been created with the setting `klamm.copy.of`; an existing topic cannot get it. Nothing is
+        appended unless the partition ends at `expected_end`. So a retry doubles nothing, and -1 only asks for the end.
+        A leader change may keep only the first batches: always go on from the end that is returned.
+
+        :param batches: complete batches of format v2, up to 128 MiB in all, with rising offsets and perhaps gaps. The
+            first must not begin before `expected_end`.
+        :param start_offset: if it is after `expected_end`, the records before it are deleted, and the partition goes on
+            there. If it lies inside a batch, pass that batch in the same call: a later call could not append it.
+        :raises PolicyViolationError: the topic is not a copy
+        :raises InvalidRecordError: a batch is incomplete or damaged, or its offset is too low; nothing was appended
+        :raises ClusterAuthorizationFailedError: the user lacks Alter on the cluster
+        """
+        if len(batches) > RECORD_BATCH_BYTES_MAX:
+            raise MessageSizeTooLargeError(f"{partition}: at most {RECORD_BATCH_BYTES_MAX} bytes can be copied at once")
+        cluster = self._client()
+        request = AppendCopyRequest(topic=partition.topic, topic_id=topic_id.bytes, partition=partition.partition)
+        request.expected_end, request.start_offset, request.timeout_ms = expected_end, start_offset, _WAIT_MS
+        sent: AppendCopyRequest | list[AppendCopyRequest]
+        if len(batches) <= USUAL_BATCH_BYTES_MAX:
+            method, sent, request.batches = "AppendCopy", request, batches
+        else:
+            await self.append_copy(partition, topic_id, -1)  # a stream that is refused may not learn the reason
+            pieces = (batches[at : at + _PIECE_BYTES] for at in range(0, len(batches), _PIECE_BYTES))
+            method, sent = "AppendLargeCopy", [request, *(AppendCopyRequest(piece=each) for each in pieces)]
+            request.missing_bytes = len(batches)
+
+        async def append(leader_id: int) -> int:
+            response = await cluster.call_broker(leader_id, method, sent, _WAIT_MS + _CALL_MARGIN_MS, grows=True)
+            return int(response.end_offset)
+
+        return await with_leader(cluster, partition, append, self._config.request_timeout_ms)
 
 
 async def _ask_leaders(

@@ -15,17 +15,16 @@ from ...proto import broker_pb2 as pb
 from ...proto import command_pb2 as cmd
 from ...proto.errors import (
     ErrorCode,
-    KafkaError,
     TransactionalIdAuthorizationFailedError,
     TransactionalIdNotFoundError,
     error_for,
 )
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ..config import CommonConfig
-from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
 from ..network.every_broker import ask_every_broker
+from ..network.leader import with_leader
 from ..structs import (
     AbortTransactionSpec,
     OpenTransaction,
@@ -192,6 +191,9 @@ class AsyncTransactionAdmin:
         """Aborts a transaction in one partition, without its coordinator. Use it only for transactions that hang (see
         `OpenTransaction.is_hanging`): in any other case, a part of the transaction could be lost. `fence_producers`
         aborts the whole transaction.
+
+        It also ends a transaction that was copied from another cluster, both before and after the topic is promoted.
+        The marker takes an offset, so nothing more can be copied to that partition.
         """
 
         async def abort(leader_id: int, topic_partition: TopicPartition) -> None:
@@ -212,25 +214,9 @@ class AsyncTransactionAdmin:
         self, topic_partition: TopicPartition, attempt: Callable[[int, TopicPartition], Coroutine[Any, Any, Result]]
     ) -> Result:
         """Asks the leader of a partition, or the next one if it moves."""
-        cluster = self._client()
-        deadline_ms = cluster.clock.monotonic_ms() + self._config.request_timeout_ms
-        backoff = Backoff(cluster.random)
-        while True:
-            await cluster.refresh((topic_partition.topic,))
-            leader = cluster.cache.leader_of(topic_partition)
-            if leader is not None:
-                try:
-                    return await attempt(leader.broker_id, topic_partition)
-                except KafkaError as error:
-                    failure = error
-            else:
-                missing = cluster.cache.topic(topic_partition.topic) is None
-                code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if missing else ErrorCode.LEADER_NOT_AVAILABLE
-                failure = error_for(code, f"{topic_partition}: {code.message}")
-            wait_ms = backoff.next_ms()
-            if not failure.retriable or cluster.clock.monotonic_ms() + wait_ms >= deadline_ms:
-                raise failure
-            await asyncio.sleep(wait_ms / 1000)
+        cluster, timeout_ms = self._client(), self._config.request_timeout_ms
+        await cluster.refresh((topic_partition.topic,))
+        return await with_leader(cluster, topic_partition, lambda at: attempt(at, topic_partition), timeout_ms)
 
     async def _with_transaction_coordinator(
         self, name: str, what: str, attempt: Callable[[CoordinatorClient], Coroutine[Any, Any, Result]]

@@ -36,6 +36,7 @@ from ...cluster.topic_config import (
 )
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
+from ...proto.copies import COPY_OF, copy_setting_error
 from ...proto.delays import INBOX_SUFFIX, SIZE_LIMITS
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
@@ -144,7 +145,7 @@ def _changes(
             return value
         wanted[config.name] = value
     if resource.replace:
-        wanted |= dict.fromkeys(stored.keys() - wanted.keys())
+        wanted |= dict.fromkeys(stored.keys() - wanted.keys() - {COPY_OF})  # no copy is promoted by accident
     for name, author_key in AUTHOR_KEYS.items():
         wanted.pop(author_key, None)  # it changes only with its setting
         if name in wanted:
@@ -152,6 +153,7 @@ def _changes(
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:
         after = {name: value for name, value in {**stored, **wanted}.items() if value is not None}
         problem = conflict(after) or binding_error(resource.resource_name, stored, after)
+        problem = problem or copy_setting_error(stored, after)
         if problem is not None:
             return ItemError(ErrorCode.INVALID_CONFIG, problem)
     elif len(stored.keys() | wanted.keys()) > DYNAMIC_KEYS_MAX and any(

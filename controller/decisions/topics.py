@@ -18,10 +18,12 @@ from ...cluster.topic_config import (
     collision_key,
     conflict,
     default_replication_factor,
+    is_internal_topic,
     topic_name_error,
 )
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
+from ...proto.copies import COPY_OF
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId, TopicId
 from ...proto.metadata_pb2 import MetadataRecord
@@ -147,6 +149,8 @@ class _TopicCreation:
             problem = self._key_check.problem(key, topic.configs[key])
             if problem is not None:
                 return ItemError(ErrorCode.INVALID_CONFIG, problem)
+        if topic.configs.get(COPY_OF) and is_internal_topic(topic.name):
+            return ItemError(ErrorCode.INVALID_CONFIG, "An internal topic cannot be a copy")
         problem = conflict(topic.configs) or binding_error(topic.name, {}, topic.configs)
         return None if problem is None else ItemError(ErrorCode.INVALID_CONFIG, problem)
 

@@ -57,6 +57,10 @@ def _produce(r: Resources) -> messages.ProduceRequest:
     return messages.ProduceRequest(request_id=1, acks=-1, timeout_ms=_TIMEOUT_MS, partitions=[partition])
 
 
+def _append_copy(r: Resources) -> messages.AppendCopyRequest:
+    return messages.AppendCopyRequest(topic=r.name, topic_id=bytes(16), expected_end=-1)
+
+
 def _fetch(r: Resources) -> messages.FetchRequest:
     partition = messages.PartitionFetchRequest(
         topic=r.name, current_leader_epoch=-1, last_fetched_epoch=-1, partition_max_bytes=1000
@@ -310,6 +314,8 @@ GRPC_CALLS: Final = (
             partitions=[messages.DeleteRecordsRequest.Partition(topic=r.name)], timeout_ms=_TIMEOUT_MS
         ),
     ),
+    Row(api="AppendCopy", rights=(ALTER_CLUSTER,), request=_append_copy),
+    Row(api="AppendLargeCopy", rights=(ALTER_CLUSTER,), request=_append_copy),
     Row(api="ListConnections", rights=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListConnectionsRequest()),
     Row(api="GiveUpDamaged", rights=(DELETE_TOPIC,), request=lambda r: messages.GiveUpDamagedRequest(topic=r.name)),
     Row(

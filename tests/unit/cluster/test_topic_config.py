@@ -25,7 +25,7 @@ def test_each_key_is_an_attribute_and_has_a_synonym_and_words() -> None:
     assert names == [name for key in TOPIC_CONFIG_KEYS if (name := key.replace(".", "_")) in names]
     for key in TOPIC_CONFIG_KEYS.values():
         assert key.documentation.endswith(".")
-        has_no_default = key.name in THROTTLE_KEYS or key.name.startswith(("errors.", "delay."))
+        has_no_default = key.name in THROTTLE_KEYS or key.name.startswith(("errors.", "delay.", "klamm."))
         assert key.broker_synonym in CLUSTER_CONFIG_KEYS or has_no_default
         assert key.default is None or key.check(key.default) is None
 

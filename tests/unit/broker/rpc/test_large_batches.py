@@ -61,7 +61,7 @@ def test_a_batch_in_pieces_gets_memory_only_where_it_may_be_written(monkeypatch:
         size_bytes = partition(cluster, 1).log.size_bytes
         assert size_bytes == len(batch)
 
-        monkeypatch.delattr(large_batches, "_joined")
+        monkeypatch.delattr(large_batches, "joined")
         cluster.configure("t", {"max.message.bytes": "1000"})
         await cluster.until(lambda: partition(cluster, 1).config.max_message_bytes == 1000)
         repeated = await send(cluster, batch)

@@ -22,6 +22,9 @@ class Partitions:
     def __init__(self) -> None:
         self.epochs: list[int] = []  # of the coordinators whose markers were written
 
+    def coordinator_epoch(self, *_: Any) -> int:
+        return -1
+
     async def append_marker(self, name: TopicPartition, _: Any, marker: TransactionMarker, *__: Any) -> ErrorCode:
         self.epochs.append(marker.coordinator_epoch)
         return NONE

@@ -1,0 +1,39 @@
+"""Sends a request to the leader of a partition, and follows the leadership when it moves."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from ...proto.errors import ErrorCode, KafkaError, error_for
+from ...proto.identifiers import TopicPartition
+from .backoff import Backoff
+from .cluster_client import ClusterClient
+
+Result = TypeVar("Result")
+
+
+async def with_leader(
+    cluster: ClusterClient, partition: TopicPartition, attempt: Callable[[int], Awaitable[Result]], timeout_ms: float
+) -> Result:
+    """Calls `attempt` with the id of the leader, and again after each retriable error until the timeout."""
+    deadline_ms, backoff = cluster.clock.monotonic_ms() + timeout_ms, Backoff(cluster.random)
+    if cluster.cache.leader_of(partition) is None:
+        await cluster.refresh((partition.topic,))
+    while True:
+        leader = cluster.cache.leader_of(partition)
+        if leader is not None:
+            try:
+                return await attempt(leader.broker_id)
+            except KafkaError as error:
+                failure = error
+        else:
+            missing = cluster.cache.topic(partition.topic) is None
+            code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if missing else ErrorCode.LEADER_NOT_AVAILABLE
+            failure = error_for(code, f"{partition}: {code.message}")
+        wait_ms = backoff.next_ms()
+        if not failure.retriable or cluster.clock.monotonic_ms() + wait_ms >= deadline_ms:
+            raise failure
+        await asyncio.sleep(wait_ms / 1000)
+        await cluster.refresh((partition.topic,))
