@@ -260,8 +260,8 @@ def import_(
         exported = parse_export(text)
     client = required_registry(context, registry_url)
     done = import_registry(client, exported, force=force)
-    say(f"Imported {count_of(done.added, 'version')} into {client.name}; it had {done.present} already.")
+    say(f"Imported {count_of(len(done.added), 'version')} into {client.name}; it had {done.present} already.")
     for note in done.notes:
         say(printable(note))
-    if done.altered:
-        fail(printable("\n  ".join(("the registry has changed the text, id or GUID of these:", *done.altered))))
+    if done.conflicts:
+        fail(printable("\n  ".join(("these were not imported as they are:", *done.conflicts))))

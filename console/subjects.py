@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from ..schemas.registry_client import RegistryClient, RegistryError, path_of
-from ..schemas.resolver import Version, context_of, get_version
+from ..schemas.resolver import Version, context_of, get_version, is_in_context_of
 from ..schemas.wire_format import SchemaId
 
 DETAILS_S_MAX: Final = 1.5
@@ -74,6 +74,7 @@ def latest_versions(client: RegistryClient, names: Iterable[str]) -> dict[str, L
         if time.monotonic() > until_s:
             break
         latest = client.find(path_of("subjects", name, "versions", "latest"))
+        latest = latest if latest and is_in_context_of(name, latest) else None
         found[name] = latest and Latest(str(latest.get("schemaType") or "AVRO"), latest["version"], latest["id"])
     return found
 

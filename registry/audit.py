@@ -35,6 +35,7 @@ def log_registry_change(author: Author, change: Change, *, is_certain: bool) -> 
             fields["versions"] = ",".join(map(str, versions))
         case KeyType.REMOVE:
             kind = f"remove_schema_{change.removes[0].type.lower()}"
+            fields["subject"] = ",".join(each.name for each in change.removes)
         case _:
             return  # it only prepares a permanent delete
     log_change(author.principal, author.host, kind, fields if is_certain else fields | {"outcome": "unknown"})

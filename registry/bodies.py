@@ -1,8 +1,12 @@
-"""Checks the JSON bodies of requests. Unknown keys and nulls are ignored, because clients keep adding some. Pure."""
+"""Checks the JSON bodies of requests. Pure.
+
+Each key of Confluent's API takes effect or is refused. Other keys are ignored, because clients keep adding some.
+"""
 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Collection
 from typing import Any, Final
 
@@ -12,9 +16,11 @@ from .errors import Code, RegistryError
 from .lookups import IMPORTS_MAX, LATEST
 from .records import RECORD_BYTES_MAX
 from .registration import NUMBER_MAX, Submission
-from .version import Content, Json, merge_metadata
+from .version import Content, Json, merge_metadata, rule_texts
 
 _TYPE_NAMES: Final = {str: "a string", int: "a whole number", bool: "true or false", list: "a list", dict: "an object"}
+_GUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_UNSUPPORTED_SETTINGS: Final = ("defaultRuleSet", "overrideRuleSet", "aliasForDeks", "validateFields")
 
 
 def parse(data: bytes) -> Json:
@@ -37,27 +43,34 @@ def submission(subject: str, body: Json, *, normalize: bool) -> Submission:
         raise RegistryError(code, "The body needs the key 'schema', with the schema as a string that is not empty.")
     if len(text) > RECORD_BYTES_MAX:
         raise RegistryError(Code.SCHEMA_TOO_LARGE, f"The schema has more than {RECORD_BYTES_MAX} characters.")
-    _refuse_rules(body, "ruleSet", code)
+    _refuse(body, ("schemaTagsToAdd", "schemaTagsToRemove", "propagateSchemaTags"), code, "Write tags into the schema.")
     schema_type = _choice(body, "schemaType", SchemaType.__members__, code) or "AVRO"
-    content = Content(schema_type, text, _references(body), _metadata(body, "metadata", code))
-    schema_id, version = (max(0, _field(body, key, int, code) or 0) or None for key in ("id", "version"))
-    return Submission(subject, content, normalize, schema_id, version)
+    content = Content(schema_type, text, _references(body), _metadata(body, "metadata", code), _rule_set(body))
+    schema_id, version, guid = (
+        _field(body, key, kind, code) for key, kind in (("id", int), ("version", int), ("guid", str))
+    )
+    if guid and not _GUID.fullmatch(guid.lower()):
+        raise RegistryError(code, "'guid' must be a UUID.")
+    schema_id = None if schema_id is None or schema_id < 0 else schema_id
+    return Submission(subject, content, normalize, schema_id, max(LATEST, version or 0) or None, (guid or "").lower())
 
 
 def settings(body: Json) -> Json:
-    """Reads the keys for `/config`, and names them as they are stored. :raises RegistryError"""
+    """Reads the keys for `/config`, and names them as they are stored. None removes one. :raises RegistryError"""
     code = Code.INVALID_CONFIG
-    _refuse_rules(body, "defaultRuleSet", code)
-    _refuse_rules(body, "overrideRuleSet", code)
-    level_key = "compatibilityLevel" if body.get("compatibility") is None else "compatibility"
+    body = {"compatibility": body["compatibilityLevel"]} | body if "compatibilityLevel" in body else body
+    _refuse(body, _UNSUPPORTED_SETTINGS, code, "Leave it out.")
+    switches = ("normalize", "strict", "validateNewSchemas", "validateFields", "validateRules")
     found = {
-        "compatibilityLevel": _choice(body, level_key, LEVELS, code),
+        "compatibility": _choice(body, "compatibility", LEVELS, code),
         "compatibilityPolicy": _choice(body, "compatibilityPolicy", ("STRICT", "LENIENT"), code),
-        **{key: _field(body, key, bool, code) for key in ("normalize", "strict", "validateNewSchemas")},
+        **{key: _field(body, key, bool, code) for key in switches},
         **{key: _field(body, key, str, code) for key in ("alias", "compatibilityGroup")},
         **{key: _metadata(body, key, code) for key in ("defaultMetadata", "overrideMetadata")},
     }
-    return {key: value for key, value in found.items() if value is not None}
+    if body and body.keys().isdisjoint({*found, *_UNSUPPORTED_SETTINGS}):  # mistyped, so it would change nothing
+        raise RegistryError(code, f"The body has no known setting. The settings are {', '.join(found)}.")
+    return {"compatibilityLevel" if key == "compatibility" else key: found[key] for key in found if key in body}
 
 
 def mode(body: Json) -> str:
@@ -105,11 +118,20 @@ def _metadata(body: Json, key: str, code: Code) -> Json | None:
     return merge_metadata({"tags": tags, "properties": properties, "sensitive": sensitive}) or {}
 
 
-def _refuse_rules(body: Json, key: str, code: Code) -> None:
-    if any((_field(body, key, dict, code) or {}).values()):
-        raise RegistryError(
-            code, f"'{key}' is not supported. It is refused and not dropped, because a rule may ask for encryption."
-        )
+def _rule_set(body: Json) -> Json | None:
+    rule_set: Json | None = _field(body, "ruleSet", dict, Code.INVALID_SCHEMA)
+    try:
+        rule_texts(rule_set)
+    except (TypeError, AttributeError):
+        raise RegistryError(Code.BAD_REQUEST, "'ruleSet' must have lists of rules, which are objects.") from None
+    return rule_set
+
+
+def _refuse(body: Json, keys: Collection[str], code: Code, advice: str) -> None:
+    """Clients send empty values for what they do not use, so only the others are refused."""
+    for key in keys:
+        if any(value.values()) if isinstance(value := body.get(key), dict) else value:
+            raise RegistryError(code, f"'{key}' is not supported. {advice}")
 
 
 def _choice(body: Json, key: str, choices: Collection[str], code: Code) -> str | None:

@@ -61,6 +61,12 @@ class Call:
         """A parameter that is true or false, ignoring case."""
         return self.query.get(name, "").lower() == "true"
 
+    def refuse(self, *names: str) -> None:
+        """Refuses the request if it uses one of these parameters of Confluent's API, instead of ignoring it."""
+        for name, value in self.pairs:
+            if name in names and value.lower() not in ("", "false"):
+                raise RegistryError(Code.BAD_REQUEST, f"The parameter '{name}' is not supported. Leave it out.")
+
     def page(self, entries: list[Entry]) -> list[Entry]:
         """The part of a list that `offset` and `limit` select."""
         try:
@@ -89,6 +95,27 @@ class Call:
             subject = qualify(alias, split(subject)[0])
             await self.require(action, subject)
         return subject
+
+    async def search(self, name: str, find: Callable[[str], Awaitable[Entry]]) -> Entry:
+        """Returns what `find` gets from the subject. Unless the request names a context, it then tries the others.
+
+        Subjects that the caller may not read are skipped, and the error is always that of the default context.
+        """
+        subject = await self.subject(name, Action.READ)
+        try:
+            return await find(subject)
+        except RegistryError as error:
+            if error.code.status != 404 or self._context or name.startswith(":.") or subject.startswith(":."):
+                raise
+            state = self.store.state
+            for other in (join(context, subject) for context in state.contexts() if context != DEFAULT_CONTEXT):
+                try:
+                    if other in state.subjects and await self.may(Action.READ, other):
+                        return await find(other)
+                except RegistryError as failure:
+                    if failure.code.status >= 500:
+                        raise
+            raise
 
     async def require(self, action: Action, *scopes: str) -> None:
         """Refuses the request unless the caller has the right on all these subjects, contexts, or "" (the registry)."""
@@ -172,7 +199,13 @@ class Call:
         return await self._runner.run(attempt, self._scope.get(CLIENT, ""))
 
     async def formatted(self, version: Version) -> Version:
-        """The version with its text in the `format` that is asked for."""
+        """The version in the `format` and the `referenceFormat` that are asked for."""
+        self.refuse("findTags")
+        if self.query.get("referenceFormat") == "qualified":
+            references = (
+                each._replace(subject=qualify(each.subject, version.context)) for each in version.content.references
+            )
+            version = version._replace(content=version.content._replace(references=tuple(references)))
         form = self.query.get("format")
         if not form:
             return version

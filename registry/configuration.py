@@ -8,7 +8,7 @@ from .decision import Decision
 from .errors import Code, RegistryError
 from .records import Change, Item, KeyType
 from .state import State
-from .subjects import check_name, is_within
+from .subjects import check_name, is_within, join, split
 from .version import Json
 
 MODES: Final = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
@@ -30,12 +30,14 @@ def get_config(state: State, scope: str, *, inherited: bool) -> Json:
 
 
 def set_config(state: State, scope: str, settings: Json) -> Decision:
-    """Changes the keys that are named, and keeps the others."""
+    """Changes the keys that are named, removes those that are None, and keeps the others."""
     check_name(scope, may_be_context=True)
     check_writable(state, scope)
     response = {"compatibility" if key == "compatibilityLevel" else key: value for key, value in settings.items()}
     old = state.configs.get(scope, {})
-    new = old | settings
+    new = {key: value for key, value in (old | settings).items() if value is not None}
+    if old and not new:
+        return Decision(response, _removal(KeyType.CONFIG, scope))
     return Decision(response, None if new == old else Change(Item(KeyType.CONFIG, scope), new))
 
 
@@ -67,16 +69,22 @@ def set_mode(state: State, scope: str, mode: str, *, force: bool) -> Decision:
     return Decision(value, None if state.modes.get(scope) == mode else Change(Item(KeyType.MODE, scope), value))
 
 
-def delete_mode(state: State, scope: str) -> Decision:
-    """Responds with the mode that is removed."""
-    if scope and scope not in state.modes:
+def modes_within(state: State, scope: str) -> list[str]:
+    """The scopes whose modes a recursive delete removes. For the registry, they are in the default context."""
+    return [each for each in state.modes if scope in (each, join(split(each)[0], ""))]
+
+
+def delete_mode(state: State, scope: str, within: list[str]) -> Decision:
+    """Also removes the modes of the scopes `within` it. Responds with the scope's own old mode."""
+    if scope and scope not in state.modes and not within:
         raise RegistryError(Code.SUBJECT_NOT_FOUND, f"{_name(scope)} has no mode of its own.")
-    response = get_mode(state, scope, inherited=False)
-    return Decision(response, _removal(KeyType.MODE, scope) if scope in state.modes else None)
+    response = get_mode(state, scope, inherited=scope not in state.modes)
+    removed = [each for each in dict.fromkeys((scope, *within)) if each in state.modes]
+    return Decision(response, _removal(KeyType.MODE, *removed) if removed else None)
 
 
-def _removal(key_type: KeyType, scope: str) -> Change:
-    return Change(Item(KeyType.REMOVE, scope), {}, (Item(key_type, scope),))
+def _removal(key_type: KeyType, *scopes: str) -> Change:
+    return Change(Item(KeyType.REMOVE, scopes[0]), {}, tuple(Item(key_type, each) for each in scopes))
 
 
 def _name(scope: str) -> str:

@@ -19,7 +19,7 @@ _IDS_PER_RECORD: Final = 1000
 
 
 def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
-    """Deletes all versions, with the subject's settings and mode. Responds with their numbers."""
+    """Deletes all versions, and responds with their numbers. The settings and the mode stay until a hard delete."""
     versions, live = versions_of(state, subject, deleted=True), state.versions(subject)
     check_writable(state, subject)
     if permanent:
@@ -30,12 +30,11 @@ def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
         raise RegistryError(Code.SUBJECT_SOFT_DELETED, f"The subject '{subject}' {_ALREADY_HIDDEN}")
     _check_unreferenced(state, live, permanent=False)
     value = {"subject": subject, "version": versions[-1].version}
-    change = Change(Item(KeyType.DELETE_SUBJECT, subject), value, _settings(state, subject))
-    return Decision([each.version for each in live], change)
+    return Decision([each.version for each in live], Change(Item(KeyType.DELETE_SUBJECT, subject), value))
 
 
 def delete_version(state: State, subject: str, number: int, *, permanent: bool) -> Decision:
-    """Deletes one version; the last one takes the subject's settings and mode with it. Responds with its number."""
+    """Deletes one version, and responds with its number."""
     version = version_of(state, subject, number, deleted=permanent or number != LATEST)
     check_writable(state, subject)
     name = f"Version {version.version} of '{subject}'"
@@ -46,21 +45,24 @@ def delete_version(state: State, subject: str, number: int, *, permanent: bool) 
     if version.deleted:
         raise RegistryError(Code.VERSION_SOFT_DELETED, f"{name} {_ALREADY_HIDDEN}")
     _check_unreferenced(state, [version], permanent=False)
-    removes = _settings(state, subject) if len(state.versions(subject)) == 1 else ()
-    return Decision(version.version, Change(item_of(version), version._replace(deleted=True).to_json(), removes))
+    return Decision(version.version, Change(item_of(version), version._replace(deleted=True).to_json()))
 
 
 def _hard_delete(state: State, versions: list[Version], response: object) -> Decision:
+    subject, removes = versions[0].subject, tuple(map(item_of, versions))
+    if len(versions) == len(state.subjects[subject]):
+        removes += (Item(KeyType.DELETE_SUBJECT, subject), *_settings(state, subject))
+    return removing(state, versions, Decision(response, Change(Item(KeyType.REMOVE, subject), {}, removes)))
+
+
+def removing(state: State, versions: list[Version], decision: Decision) -> Decision:
+    """Prepares a decision that removes these versions for good: their ids must not be given again."""
     _check_unreferenced(state, versions, permanent=True)
-    subject, context = versions[0].subject, versions[0].context
-    removes = tuple(map(item_of, versions))
-    ending = _ending_ids(state, versions)
+    context, ending = versions[0].context, _ending_ids(state, versions)
     if new := [each for each in ending if (context, each[0]) not in state.deleted_ids][:_IDS_PER_RECORD]:
         note = Change(Item(KeyType.DELETED_IDS, context, new[0][0]), {"ids": new})
         return Decision(None, note, is_preparation=True)
-    if len(versions) == len(state.subjects[subject]):
-        removes += (Item(KeyType.DELETE_SUBJECT, subject), *_settings(state, subject))
-    return Decision(response, Change(Item(KeyType.REMOVE, subject), {}, removes), ends_ids=bool(ending))
+    return decision._replace(ends_ids=bool(ending))
 
 
 def _ending_ids(state: State, versions: list[Version]) -> list[tuple[int, str]]:

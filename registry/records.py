@@ -162,8 +162,8 @@ def _version(item: Item, value: Json, timestamp_ms: int) -> Version:
     if type(schema_type) is not str or type(text) is not str or type(schema_id) is not int:
         raise TypeError("schemaType and schema must be strings, and id a number")
     references = tuple(map(_reference, listed)) if (listed := get("references")) else ()
-    metadata = merge_metadata(given) if (given := get("metadata")) else None
-    content = _make(Content, (schema_type, text, references, metadata, get("ruleSet") or None))
+    metadata = None if (given := get("metadata")) is None else merge_metadata(given) or {}
+    content = _make(Content, (schema_type, text, references, metadata, get("ruleSet")))
     guid = _typed(get("guid") or content.guid(), str)
     written_ms = stated if type(stated := get("ts")) is int and stated else timestamp_ms
     return _make(Version, (item.name, item.version, schema_id, guid, content, bool(get("deleted")), written_ms))

@@ -4,31 +4,34 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from ..schemas.schema import Forms, SchemaType
+from ..schemas.schema import WELL_FORMED, Forms, SchemaType, placeholder_text
 from .compatibility import Verdict, judge
 from .configuration import check_writable
-from .decision import Answers, Check, Decision
-from .deletion import item_of
+from .decision import Answers, Check, Decision, Render
+from .deletion import item_of, removing
 from .errors import Code, RegistryError
 from .lookups import LATEST, no_such_version, pin, resolve, version_of, versions_of
 from .records import Change, Item
 from .state import State
 from .subjects import check_name, split
-from .version import Content, Json, Version, merge_metadata
+from .version import Content, Json, Version, merge_metadata, rule_texts
 
 NUMBER_MAX: Final = 2**31 - 1
 """Clients keep ids and versions in 32 bits."""
+_VERSION: Final = "confluent:version"
+"""The property of the metadata that makes a new schema of an old text, so that a rollback gets an id of its own."""
 _HIDDEN: Final = "The differences are not shown, because you may not read all that the subject's versions refer to."
 
 
 class Submission(NamedTuple):
-    """A schema as a client has sent it. Metadata of None is inherited, and {} is none."""
+    """A schema as a client has sent it. Metadata and a rule set of None are inherited, and {} is none."""
 
     subject: str
     content: Content
     normalize: bool = False
     id: int | None = None
-    version: int | None = None
+    version: int | None = None  # `LATEST`: the schema must be the latest version afterwards
+    guid: str = ""
     force: bool = False  # an import may take an id that another schema had before its hard delete
     hides_differences: bool = False  # they could name the fields of a schema that the client may not read
 
@@ -36,7 +39,6 @@ class Submission(NamedTuple):
 def look_up(state: State, answers: Answers, submission: Submission, *, deleted: bool) -> Version:
     """Returns the subject's version with this schema. :raises RegistryError"""
     versions = versions_of(state, submission.subject, deleted=deleted)
-    versions.sort(key=lambda each: not each.deleted)
     found = _find(state, answers, _prepared(state, submission, deleted=True), versions)
     if found is None:
         raise RegistryError(
@@ -52,7 +54,7 @@ def try_out(state: State, answers: Answers, submission: Submission, number: int 
         only = version_of(state, subject, number)
     elif number not in (None, LATEST):
         raise no_such_version(subject, number)
-    submission = _prepared(state, submission, deleted=False)
+    submission = _prepared(state, submission, deleted=_is_unvalidated(state, subject))
     return _verdict(state, answers, submission, only)
 
 
@@ -60,15 +62,18 @@ def register(state: State, answers: Answers, submission: Submission, now_ms: int
     """Adds a version, unless the subject has this schema already. :raises RegistryError"""
     subject = submission.subject
     check_name(subject)
+    submission = _prepared(state, submission, deleted=True)
     if state.mode(subject) == "IMPORT" and submission.id is not None:
-        return _import(state, answers, _prepared(state, submission, deleted=True), submission.id, now_ms)
-    submission = _prepared(state, submission, deleted=False)
-    found = _find(state, answers, submission, state.versions(subject))
-    if found and submission.id in (None, found.id) and submission.version in (None, found.version):
+        return _import(state, answers, submission, submission.id, now_ms)
+    submission = submission._replace(id=submission.id or None)  # some clients send 0 for none
+    versions = state.versions(subject)[-1 if submission.version == LATEST else 0 :]
+    found = _find(state, answers, submission, [v for v in versions if submission.version in (None, LATEST, v.version)])
+    if found and submission.id in (None, found.id):
         return Decision(found.to_brief_json())
+    submission = _prepared(state, submission, deleted=_is_unvalidated(state, subject))
     _check_mode(state, submission)
     number = _next_version(state, subject)
-    if submission.version not in (None, number):
+    if submission.version not in (None, LATEST, number):
         raise RegistryError(Code.INVALID_SCHEMA, f"The next version of '{subject}' is {number}.")
     content = _to_store(state, answers, submission)
     verdict = _verdict(state, answers, submission)
@@ -92,14 +97,19 @@ def _superseded(state: State, version: Version) -> tuple[Item, ...]:
 
 def _verdict(state: State, answers: Answers, submission: Submission, only: Version | None = None) -> Verdict:
     forms, config = _forms(state, answers, submission), state.config(submission.subject)
-    if forms.is_invalid_if_new and config.get("validateNewSchemas", True):
-        raise RegistryError(Code.INVALID_SCHEMA, f"Invalid schema: {forms.hazard}")
+    if forms.is_invalid_if_new and not _is_unvalidated(state, submission.subject):
+        advice = "To accept it anyway, set validateNewSchemas to false."
+        raise RegistryError(Code.INVALID_SCHEMA, f"Invalid schema: {forms.hazard} {advice}")
     verdict = judge(state, answers, submission.subject, _to_store(state, answers, submission), only)
     if submission.hides_differences:
         verdict = Verdict([_HIDDEN] if verdict.errors else [], [_HIDDEN] if verdict.warnings else [])
     if forms.hazard:
         (verdict.errors if config.get("strict") else verdict.warnings).append(forms.hazard)
     return verdict
+
+
+def _is_unvalidated(state: State, subject: str) -> bool:
+    return not state.config(subject).get("validateNewSchemas", True)
 
 
 def _check_mode(state: State, submission: Submission) -> None:
@@ -114,29 +124,36 @@ def _check_mode(state: State, submission: Submission) -> None:
 def _import(state: State, answers: Answers, submission: Submission, schema_id: int, now_ms: int) -> Decision:
     subject, content = submission.subject, submission.content
     context = split(subject)[0]
-    forms = _forms(state, answers, submission)
+    schema = resolve(state, context, content)
+    (forms,) = answers.to_all([Check(schema)])
+    # Other registries hold schemas that Klamm cannot use. Their ids must still be served.
+    stored = forms.stored if isinstance(forms, Forms) else answers.to(Render(schema, WELL_FORMED))
     # The text stays as it is, so that the GUID does. Only a Protobuf descriptor, which has no space, becomes source.
     if content.type == SchemaType.PROTOBUF and not any(mark in content.text for mark in " ;\n"):
-        content = content._replace(text=forms.stored)
-    content = content._replace(metadata=content.metadata or None)
-    guid = content.guid()
+        content = content._replace(text=stored)
+    guid, spellings = submission.guid or content.guid(), (content, content._replace(text=stored))
     if holders := state.with_id(context, schema_id):
-        if holders[-1].content not in (content, content._replace(text=forms.stored)):
+        if holders[-1].content not in spellings:
             raise RegistryError(Code.NOT_PERMITTED, f"The id {schema_id} belongs to another schema.")
         content, guid = holders[-1].content, holders[-1].guid
     elif not submission.force:
-        _check_not_reused(state, context, schema_id, (guid, content._replace(text=forms.stored).guid()))
+        _check_not_reused(state, context, schema_id, spellings)
+    wanted = None if submission.version == LATEST else submission.version
     for each in holders:
-        if each.subject == subject and not each.deleted and submission.version in (None, each.version):
+        if each.subject == subject and not each.deleted and wanted in (None, each.version):
             return Decision(each.to_brief_json())
-    number = submission.version or _next_version(state, subject)
-    if (taken := state.version(subject, number)) and taken.id != schema_id:
+    number = wanted or _next_version(state, subject)
+    decision = _add(Version(subject, number, schema_id, guid, content, False, now_ms), [])
+    if (taken := state.version(subject, number)) is None or taken.id == schema_id:
+        return decision
+    if not taken.deleted:
         raise RegistryError(Code.NOT_PERMITTED, f"Version {number} of '{subject}' exists, with the id {taken.id}.")
-    return _add(Version(subject, number, schema_id, guid, content, False, now_ms), [])
+    return removing(state, [taken], decision)
 
 
-def _check_not_reused(state: State, context: str, schema_id: int, guids: tuple[str, ...]) -> None:
-    if state.deleted_ids.get((context, schema_id)) not in (None, *guids):
+def _check_not_reused(state: State, context: str, schema_id: int, spellings: tuple[Content, ...]) -> None:
+    harmless = (*spellings, Content(SchemaType.AVRO, placeholder_text(schema_id)))
+    if state.deleted_ids.get((context, schema_id)) not in (None, *(each.guid() for each in harmless)):
         raise RegistryError(
             Code.NOT_PERMITTED,
             f"The id {schema_id} belonged to another schema, which was deleted permanently. Old records and running "
@@ -158,10 +175,16 @@ def _forms(state: State, answers: Answers, submission: Submission) -> Forms:
 
 def _to_store(state: State, answers: Answers, submission: Submission) -> Content:
     forms, content = _forms(state, answers, submission), submission.content
-    metadata = content.metadata
-    if metadata is None and (versions := state.versions(submission.subject)):
-        metadata = versions[-1].content.metadata
-    content = content._replace(text=forms.stored, metadata=_configured(state, submission.subject, metadata))
+    versions = state.versions(submission.subject)
+    latest = versions[-1].content if versions else Content("", "")
+    metadata = _configured(state, submission.subject, latest.metadata if content.metadata is None else content.metadata)
+    if submission.version or _split_version(metadata)[1]:
+        metadata = merge_metadata(metadata, {"properties": {_VERSION: str(_next_version(state, submission.subject))}})
+    rules = rule_texts(latest.rule_set if content.rule_set is None else content.rule_set)
+    if rules and rules != rule_texts(latest.rule_set):
+        problem = "A new 'ruleSet' can only be imported. It is refused and not dropped, as it may ask for encryption."
+        raise RegistryError(Code.INVALID_SCHEMA, problem)
+    content = content._replace(text=forms.stored, metadata=metadata, rule_set=latest.rule_set if rules else None)
     if submission.normalize:
         return content._replace(text=forms.normalized, references=tuple(sorted(content.references)))
     return content
@@ -172,17 +195,31 @@ def _configured(state: State, subject: str, metadata: Json | None) -> Json | Non
     return merge_metadata(config.get("defaultMetadata"), metadata, config.get("overrideMetadata"))
 
 
+def _split_version(metadata: Json | None) -> tuple[Json | None, str | None]:
+    """Returns the metadata without the property `_VERSION`, and that property."""
+    properties = dict((metadata or {}).get("properties", {}))
+    number = properties.pop(_VERSION, None)
+    return merge_metadata((metadata or {}) | {"properties": properties}), number
+
+
 def _find(state: State, answers: Answers, submission: Submission, versions: list[Version]) -> Version | None:
-    """Returns the last of these versions that has the schema. A text that was served is found without parsing it."""
+    """Returns the version that has the schema: a live one, with the very same metadata, the last one, in this order.
+
+    A text that was served is found without parsing it.
+    """
     wanted = submission.content
-    metadata = (wanted.metadata or None, _configured(state, submission.subject, wanted.metadata))
+    plain, number = _split_version(wanted.metadata)
+    metadata = (plain, _configured(state, submission.subject, plain))
     candidates = [
         each
         for each in reversed(versions)
         if each.content.type == wanted.type
         and sorted(each.content.references) == sorted(wanted.references)
-        and (wanted.metadata is None or each.content.metadata in metadata)
+        and (wanted.metadata is None or _split_version(each.content.metadata)[0] in metadata)
+        and (number is None or number == each.properties.get(_VERSION, str(each.version)))
+        and (wanted.rule_set is None or rule_texts(each.content.rule_set) == rule_texts(wanted.rule_set))
     ]
+    candidates.sort(key=lambda each: (each.deleted, each.content.metadata != wanted.metadata))
     if found := next((each for each in candidates if each.content.text == wanted.text), None):
         return found
     forms = _forms(state, answers, submission)

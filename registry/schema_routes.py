@@ -57,6 +57,7 @@ async def list_ids(call: Call, guid: str) -> list[Json]:
 
 async def list_schemas(call: Call) -> AsyncIterator[Json]:
     """The versions of many subjects, with their schemas."""
+    call.refuse("aliases", "ruleType", "resourceType", "associationType", "lifecycle", "findTags")
     state, prefix = await call.store.current(), call.prefix()
     only_deleted = call.flag("deletedOnly")
     deleted, first = call.flag("deleted") or only_deleted, -1 if call.flag("latestOnly") else 0

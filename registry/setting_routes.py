@@ -49,7 +49,9 @@ async def set_mode(call: Call, name: str = "") -> object:
 async def delete_mode(call: Call, name: str = "") -> object:
     """Responds with the old mode."""
     scope = await _scope(call, name, Action.CONFIGURE)
-    return await call.write(lambda state: configuration.delete_mode(state, scope))
+    within = configuration.modes_within(await call.store.current(), scope) if call.flag("recursive") else []
+    await call.require(Action.CONFIGURE, *within)
+    return await call.write(lambda state: configuration.delete_mode(state, scope, within))
 
 
 async def get_root(call: Call) -> Json:

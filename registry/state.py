@@ -178,4 +178,5 @@ class State:
 
 
 def _scopes(scope: str) -> tuple[str, ...]:
-    return "", join(split(scope)[0], ""), scope
+    """From the widest to the narrowest. The first is Confluent's name for all contexts."""
+    return ":.__GLOBAL:", "", join(split(scope)[0], ""), scope

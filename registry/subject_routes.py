@@ -8,6 +8,7 @@ import time
 from . import bodies, deletion, registration
 from .access import Action
 from .call import Call, version_number
+from .compatibility import Verdict
 from .decision import Answers, Decision
 from .errors import Code, RegistryError
 from .lookups import version_of, versions_of
@@ -31,6 +32,9 @@ async def list_versions(call: Call, name: str) -> list[int]:
     """The numbers of a subject's versions."""
     subject = await call.subject(name, Action.READ)
     versions = versions_of(call.store.state, subject, deleted=call.flag("deleted") or call.flag("deletedOnly"))
+    if call.flag("deletedAsNegative"):
+        versions = call.store.state.versions(subject, deleted=True)
+        return call.page([-each.version if each.deleted else each.version for each in versions])
     return call.page([each.version for each in _selected(call, versions)])
 
 
@@ -46,9 +50,8 @@ async def get_text(call: Call, name: str, number: str) -> str:
 
 async def list_referrers(call: Call, name: str, number: str) -> list[int]:
     """The ids of the live schemas that have a reference to a version."""
-    subject = await call.subject(name, Action.READ)
-    state = call.store.state
-    referrers = state.referrers(version_of(state, subject, version_number(number), deleted=True))
+    version = await _version(call, name, number, deleted=True)
+    referrers = call.store.state.referrers(version)
     return call.page(sorted({each.id for each in await call.readable(_selected(call, referrers))}))
 
 
@@ -87,6 +90,10 @@ async def register(call: Call, name: str) -> Json:
     for warning in response.get("warnings", ()):
         call.store.counters["warnings"] += 1
         logger.warning("schema_hazard subject=%r version=%d %r", submission.subject, response["version"], warning)
+    if call.query.get("format"):
+        stored = bodies.submission(subject, response, normalize=False).content
+        formatted = await call.formatted(Version(subject, response["version"], response["id"], "", stored))
+        response["schema"] = formatted.content.text
     if call.flag("verbose"):
         return response
     return {key: value for key, value in response.items() if key != "warnings"}  # a client may refuse unknown keys
@@ -94,20 +101,30 @@ async def register(call: Call, name: str) -> Json:
 
 async def look_up(call: Call, name: str) -> Json:
     """The version that has the schema in the body."""
-    subject, deleted = await call.subject(name, Action.READ), call.flag("deleted")
-    if (body := await call.body()).get("schema") in (None, ""):
-        versions_of(call.store.state, subject, deleted=deleted)
-        raise RegistryError(Code.SCHEMA_NOT_FOUND, "The body has no 'schema' to look up.")
-    submission = await _submission(call, subject, body)
-    found = await call.ask(lambda state, answers: registration.look_up(state, answers, submission, deleted=deleted))
+    await call.subject(name, Action.READ)  # before the body is read
+    body, deleted = await call.body(), call.flag("deleted")
+
+    async def find(subject: str) -> Version:
+        if body.get("schema") in (None, ""):
+            versions_of(call.store.state, subject, deleted=deleted)
+            raise RegistryError(Code.SCHEMA_NOT_FOUND, "The body has no 'schema' to look up.")
+        submission = await _submission(call, subject, body)
+        return await call.ask(lambda state, answers: registration.look_up(state, answers, submission, deleted=deleted))
+
+    found = await call.search(name, find)
     return {"subject": found.subject} | (await call.formatted(found)).to_brief_json()
 
 
 async def check_compatibility(call: Call, name: str, number: str | None = None) -> Json:
     """Whether the schema in the body fits one version, or all that the level names."""
     only = None if number is None else version_number(number)
-    submission = await _to_compare(call, await call.subject(name, Action.READ))
-    verdict = await call.ask(lambda state, answers: registration.try_out(state, answers, submission, only))
+    try:
+        submission = await _to_compare(call, await call.subject(name, Action.READ))
+        verdict = await call.ask(lambda state, answers: registration.try_out(state, answers, submission, only))
+    except RegistryError as error:
+        if error.code is not Code.INVALID_SCHEMA or not call.flag("verbose"):
+            raise
+        verdict = Verdict([error.message], [])
     response: Json = {"is_compatible": not verdict.errors}
     if call.flag("verbose"):
         response["messages"] = verdict.errors
@@ -129,10 +146,13 @@ async def delete_version(call: Call, name: str, number: str) -> object:
     return await call.write(lambda state: deletion.delete_version(state, subject, version, permanent=permanent))
 
 
-async def _version(call: Call, name: str, number: str) -> Version:
+async def _version(call: Call, name: str, number: str, *, deleted: bool = False) -> Version:
     version = version_number(number)
-    subject = await call.subject(name, Action.READ)
-    return version_of(call.store.state, subject, version, deleted=call.flag("deleted"))
+
+    async def find(subject: str) -> Version:
+        return version_of(call.store.state, subject, version, deleted=deleted or call.flag("deleted"))
+
+    return await call.search(name, find)
 
 
 async def _submission(call: Call, subject: str, body: Json) -> Submission:

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import hashlib
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ..schemas.schema import Reference
 from .subjects import qualify, split
 
 Json = dict[str, Any]
+_RULE_LISTS: Final = ("migrationRules", "domainRules", "encodingRules")
+_RULE_DEFAULTS: Final[Json] = {"kind": "TRANSFORM", "mode": "WRITEREAD", "tags": (), "params": {}}
 
 
 class Content(NamedTuple):
-    """All that an id stands for. Only another registry can have stored a `rule_set`, or a type that is not known."""
+    """All that an id stands for. A `rule_set`, empty metadata and unknown types come only from other registries."""
 
     type: str
     text: str
@@ -25,8 +27,9 @@ class Content(NamedTuple):
         digest = hashlib.md5(self.text.encode(errors="replace"), usedforsecurity=False)
         for name, subject, version in self.references:
             digest.update((name + subject).encode(errors="replace") + version.to_bytes(4, signed=True))
-        if self.metadata:
-            digest.update("".join(_metadata_texts(self.metadata)).encode(errors="replace"))
+        for part, texts_of in ((self.metadata, _metadata_texts), (self.rule_set, rule_texts)):
+            if part is not None:
+                digest.update("".join(["\1", *texts_of(part)]).encode(errors="replace"))
         text = digest.hexdigest()
         return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
@@ -35,9 +38,9 @@ class Content(NamedTuple):
         fields: Json = {"schemaType": self.type}
         if self.references:
             fields["references"] = [reference._asdict() for reference in self.references]
-        if self.metadata:
+        if self.metadata is not None:
             fields["metadata"] = self.metadata
-        if self.rule_set:
+        if self.rule_set is not None:
             fields["ruleSet"] = self.rule_set
         fields["schema"] = self.text
         return fields
@@ -94,6 +97,17 @@ def merge_metadata(*layers: Json | None) -> Json | None:
         "sensitive": sorted(sensitive),
     }
     return {name: part for name, part in parts.items() if part} or None
+
+
+def rule_texts(rule_set: Json | None) -> list[str]:
+    """All that a rule set says, however it is spelled. :raises TypeError, AttributeError: it has the wrong shape"""
+    rule_set, texts = rule_set or {}, []
+    for given in (each for name in _RULE_LISTS for each in rule_set.get(name) or ()):
+        rule = _RULE_DEFAULTS | {key: value for key, value in given.items() if value}
+        texts += [*map(rule.get, ("name", "doc", "kind", "mode", "type")), *sorted(rule["tags"])]
+        texts += [text for pair in sorted(rule["params"].items()) for text in pair]
+        texts += [*map(rule.get, ("expr", "onSuccess", "onFailure")), "\1" * ("disabled" in rule)]
+    return [str(text) for text in (*texts, rule_set.get("enableAt")) if text]
 
 
 def _metadata_texts(metadata: Json) -> list[str]:

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
-from .resolver import context_of, qualified, references_in
+from .resolver import context_of, is_in_context_of, qualified, references_in
 from .subjects import setting_path
 
 _FORMAT: Final = "klamm-schemas-1"
 _FIELDS: Final = ("id", "guid", "schemaType", "references", "metadata", "ruleSet", "schema")
+_READ_AGAIN: Final = 10
 
 Place = tuple[str, int]
 """A subject, with its context, and a version."""
@@ -27,6 +29,8 @@ class Export:
     modes: dict[str, str] = field(default_factory=dict)
     highest_ids: dict[str, int] = field(default_factory=dict)
     """By context. The schema with that id may be gone, but records may still name it."""
+    names: list[str] = field(default_factory=list, compare=False)
+    """The subjects and contexts that were read, the least recently read one first."""
 
     @property
     def subjects(self) -> set[str]:
@@ -64,39 +68,68 @@ def parse_export(text: str) -> Export:
     raise ValueError("it is not an export of schemas, or it is damaged")
 
 
-def export_registry(client: RegistryClient) -> Export:
-    """Reads all contexts, with soft-deleted versions. :raises RegistryError: a request has failed"""
-    export = Export()
+def export_registry(client: RegistryClient, known: Export | None = None, also: Collection[str] = ()) -> Export:
+    """Reads all contexts, with soft-deleted versions, and the settings of `also`, which need not have versions.
+
+    The API cannot list changes. So an earlier export, `known`, is updated only from `also`, new subjects, the subjects
+    of new ids, and the ten that were read longest ago.
+
+    :raises RegistryError: a request has failed
+    """
+    export, known = Export(), known or Export()
     with expected_shape():
         contexts = {context_of(f":{name}:") for name in client.find("/contexts") or ()} | {""}
         subjects = set(client.get("/subjects", deleted=True))
         for context in contexts - {""}:  # older registries list only the default context unless they are asked
             subjects |= set(client.get("/subjects", deleted=True, subjectPrefix=context))
-        for subject in sorted(subjects):
-            export.versions += _versions(client, subject)
-        for name in sorted(subjects | contexts):
-            if config := client.find(setting_path("config", name)):
+        stale = {*also, *contexts, *(subjects ^ known.subjects), *known.names[:_READ_AGAIN]}
+        # Before the versions are read, so that the next call finds all that is registered in the meantime.
+        for context, subject in {context_of(each): each for each in sorted(subjects)}.items():
+            highest = export.highest_ids[context] = _highest_id(client, subject)
+            new_ids = range(known.highest_ids.get(context, highest) + 1, highest + 1)
+            if len(new_ids) > len(subjects):
+                stale |= subjects
+                continue
+            for each in new_ids:
+                path = path_of("schemas", "ids", each, "subjects")
+                stale.update(client.find(path, subject=context or None, deleted=True) or ())
+        export.names = [name for name in known.names if name not in stale] + sorted(stale)
+        export.versions = [each for each in known.versions if each["subject"] not in stale]
+        export.configs = {name: each for name, each in known.configs.items() if name not in stale}
+        export.modes = {name: each for name, each in known.modes.items() if name not in stale}
+        for name in sorted(stale):
+            export.versions += _versions(client, name) if name in subjects else ()
+            if config := _setting(client, "config", name):
                 export.configs[name] = {key: value for key, value in config.items() if value is not None}
-            if mode := client.find(setting_path("mode", name)):
+            if mode := _setting(client, "mode", name):
                 export.modes[name] = mode["mode"]
-        highest = {context_of(each["subject"]): each for each in sorted(export.versions, key=lambda each: each["id"])}
-        export.highest_ids = {context: _highest_id(client, each) for context, each in highest.items()}
     return export
 
 
-def _versions(client: RegistryClient, subject: str) -> list[dict[str, Any]]:
+def _setting(client: RegistryClient, kind: str, name: str) -> Any:
+    """In Confluent's registry, a context does not inherit the global settings. So it gets those that it really has."""
+    path = setting_path(kind, name)
+    own = client.find(path, defaultToGlobal=not name)
+    if own or not name or name != context_of(name):
+        return own
+    inherited = client.find(path, defaultToGlobal=True)
+    return None if inherited == _setting(client, kind, "") else inherited
+
+
+def _versions(client: RegistryClient, subject: str) -> Iterator[dict[str, Any]]:
     path = path_of("subjects", subject, "versions")
-    numbers, live = client.get(path, deleted=True), client.find(path) or ()
-    found = []
+    numbers, live = client.find(path, deleted=True) or (), client.find(path) or ()
     for number in sorted(numbers):
-        document = client.get(path + path_of(number), deleted=True)
+        document = client.find(path + path_of(number), deleted=True)
+        if document is None or not is_in_context_of(subject, document):  # it was deleted just now
+            continue
         if not isinstance(document["schema"], str):
             raise RegistryError(f"version {number} of {subject} has no text")
         fields = {name: document[name] for name in _FIELDS if document.get(name) not in (None, [])}
-        found.append({"subject": subject, "version": number, "deleted": number not in live, **fields})
-    return found
+        yield {"subject": subject, "version": number, "deleted": number not in live, **fields}
 
 
-def _highest_id(client: RegistryClient, version: dict[str, Any]) -> int:
-    found = client.find(path_of("schemas", "ids", version["id"]), subject=version["subject"], fetchMaxId=True) or {}
-    return int(max(version["id"], found.get("maxId") or 0))
+def _highest_id(client: RegistryClient, subject: str) -> int:
+    some_id = next(_versions(client, subject), {"id": 0})["id"]
+    found = client.find(path_of("schemas", "ids", some_id), subject=subject, fetchMaxId=True) or {}
+    return int(max(some_id, found.get("maxId") or 0))

@@ -1,6 +1,6 @@
-"""Brings an export into a registry, with its ids. It only adds, so it can be run again after an interruption.
+"""Brings an export, or all that another registry has, into a registry with its ids. Both can be repeated after a crash.
 
-A subject is in the mode IMPORT while it gets its versions. One that is found in this mode was left by such a run.
+A subject is in the mode IMPORT while it is changed. One that is found in this mode was left by an interrupted run.
 """
 
 from __future__ import annotations
@@ -16,177 +16,227 @@ from typing import Any, Final
 from .export import Export, export_registry, place_of, referenced_by
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
 from .resolver import context_of
+from .schema import PLACEHOLDER, placeholder_text
 from .subjects import delete, setting_path
 
 _IMPORT: Final = "IMPORT"
-_PLACEHOLDER: Final = "_klamm_highest_id"
 _DEFAULT_CONFIG: Final = {"compatibilityLevel": "BACKWARD", "compatibilityPolicy": "STRICT", "validateNewSchemas": True}
 _CONFLICTS_SHOWN: Final = 10
+_REFUSALS: Final = (400, 404, 409, 413, 422)
 
 
 @dataclass(slots=True)
 class Imported:
-    """What an import has done."""
+    """What an import has done, or would do. The lists hold phrases for people."""
 
-    added: int = 0
+    added: list[str] = field(default_factory=list)
+    """Such as "version 2 of orders-value"."""
     present: int = 0
-    """Versions that the registry had already."""
+    """The number of versions that the registry had already."""
+    changed: list[str] = field(default_factory=list)
+    """Soft deletes, settings and modes."""
+    conflicts: list[str] = field(default_factory=list)
+    """What the registry does not have as the source has it, and why. Somebody must resolve these."""
     notes: list[str] = field(default_factory=list)
-    """Sentences about settings that the user should know of."""
-    altered: list[str] = field(default_factory=list)
-    """Versions whose text, id or GUID the registry has not kept."""
+    """Other differences that the user should know of."""
+    seen: tuple[Export, Export] | None = field(default=None, repr=False, compare=False)
+    """The source and the target, for the next `copy_registry`."""
 
 
-def conflicts(export: Export, there: Export) -> list[str]:
-    """The versions and ids that mean another schema in the registry."""
-    by_place = {place_of(each): each for each in there.versions}
-    by_id = {(context_of(each["subject"]), each["id"]): each for each in there.versions}
-    found = []
-    for each in export.versions:
-        other = by_place.get(place_of(each))
-        if other is not None and _identity(other) != _identity(each):
-            found.append(f"{_name(each)} is another schema there, or has another id")
-        other = by_id.get((context_of(each["subject"]), each["id"]))
-        if other is not None and _identity(other) != _identity(each):
-            found.append(f"id {each['id']} of {_name(each)} is another schema there: {_name(other)}")
-    return found
+def copy_registry(
+    source: RegistryClient, target: RegistryClient, *, dry_run: bool = False, since: Imported | None = None
+) -> Imported:
+    """Gives the target the source's versions, ids, GUIDs, soft deletes, settings and modes. The source is only read.
+
+    The source's settings replace the target's. Nothing is deleted permanently, the target's global mode stays, and the
+    mode IMPORT is not copied. A conflict stops only its subject, and those that refer to it.
+
+    :param since: the previous result. With it, a call takes about a hundred requests however large the registries are.
+        New schemas are still found at once, but other changes may take several calls, so leave it out of the last call.
+    :raises RegistryError: a registry does not answer, or the user lacks a right
+    """
+    known, known_there = since.seen if since and since.seen else (Export(), Export())
+    export = export_registry(source, known)
+    there = export_registry(target, known_there, set(export.names) - set(known_there.names))
+    return _Import(target, export, there, follows=True).run(dry_run=dry_run)
 
 
 def import_registry(client: RegistryClient, export: Export, *, force: bool = False) -> Imported:
-    """With `force`, it also takes ids that other schemas had before they were deleted permanently.
+    """Only adds: settings that the registry has stay. With `force`, it also takes ids that other schemas had before
+    they were deleted permanently.
 
-    :raises RegistryError: there are `conflicts`, and nothing was changed; or a request has failed
+    :raises RegistryError: an id or a version means another schema there, and nothing was changed; or a request failed
     """
-    there = export_registry(client)
-    if found := conflicts(export, there):
+    there = export_registry(client, also={*export.subjects, *export.configs, *export.modes})
+    if found := [problem for _, problem in _collisions(export, there)]:
         more = [f"and {len(found) - _CONFLICTS_SHOWN} more"] * (len(found) > _CONFLICTS_SHOWN)
         heading = f"nothing was imported, because {client.name} has other schemas; use an empty one"
         raise RegistryError("\n  ".join([heading, *found[:_CONFLICTS_SHOWN], *more]))
-    has = {place_of(each): each for each in there.versions}
-    missing = [each for each in _in_order(export) if place_of(each) not in has]
-    result = Imported(added=len(missing), present=len(export.versions) - len(missing))
-    left = {name for name in export.subjects if there.modes.get(name) == _IMPORT}
-    is_shared = any(not name.endswith(_PLACEHOLDER) for name in there.subjects - export.subjects)
-    with expected_shape():
-        _add_versions(client, export, there, left, force)
-        _import_configs(client, export, is_shared, result)
-        for context, highest in export.highest_ids.items():
-            taken = [each["id"] for each in export.versions if context_of(each["subject"]) == context]
-            if highest > max([there.highest_ids.get(context, 0), *taken]) or context + _PLACEHOLDER in there.subjects:
-                _use_up_id(client, context, highest)
-        _import_modes(client, export, is_shared, result)
-        result.altered = [_name(each) for each in missing if not _is_kept(client, each)]
-    return result
+    return _Import(client, export, there, force=force).run()
 
 
-def _add_versions(client: RegistryClient, export: Export, there: Export, left: set[str], force: bool) -> None:
-    has = {place_of(each): each for each in there.versions}
-    todo = [each for each in _in_order(export) if place_of(each) not in has or each["subject"] in left]
-    needed = {place for each in export.versions for place in referenced_by(each)}
-    subjects = list(dict.fromkeys(each["subject"] for each in todo))
-    with _importing(client, subjects, there.modes):
-        later = []
-        for each in todo:
-            if place_of(each) not in has:
-                _add(client, each, force)
-            if each["deleted"] and not has.get(place_of(each), {}).get("deleted"):
-                # At once if possible, because a later version of the subject may be the same schema.
-                if place_of(each) in needed:
-                    later.append(each)
-                else:
-                    _soft_delete(client, each, there)
-        for each in reversed(later):
-            _soft_delete(client, each, there)
+def _collisions(export: Export, there: Export) -> Iterator[tuple[str, str]]:
+    """Yields a subject and a problem for each version and id that means another schema in the registry."""
+    versions = [each for each in there.versions if not each["subject"].endswith(PLACEHOLDER)]
+    by_place = {place_of(each): each for each in versions}
+    by_id = {(context_of(each["subject"]), each["id"]): each for each in versions}
+    for each in export.versions:
+        other = by_place.get(place_of(each))
+        if other is not None and _identity(other) != _identity(each):
+            yield each["subject"], f"{_name(each)} is another schema there, or has another id"
+        other = by_id.get((context_of(each["subject"]), each["id"]))
+        if other is not None and _identity(other) != _identity(each):
+            yield each["subject"], f"id {each['id']} of {_name(each)} is another schema there: {_name(other)}"
 
 
-def _soft_delete(client: RegistryClient, version: dict[str, Any], there: Export) -> None:
-    """Soft-deletes a version. If it is the subject's last live one, a registry also removes the mode and
-    the settings.
-    """
-    subject = version["subject"]
-    delete(client, subject, version["version"], permanent=False)
-    client.request("PUT", setting_path("mode", subject), {"mode": _IMPORT}, force=True)
-    if subject in there.configs:
-        _set_config(client, subject, there.configs[subject])
+class _Import:
+    """One run. If it `follows` a source, the settings of the export replace those that are `there`."""
 
+    def __init__(
+        self, client: RegistryClient, export: Export, there: Export, *, follows: bool = False, force: bool = False
+    ) -> None:
+        self._client, self._export, self._there, self._follows, self._force = client, export, there, follows, force
+        collisions = list(_collisions(export, there))
+        self._stopped = {subject for subject, _ in collisions}
+        self._result = Imported(conflicts=[problem for _, problem in collisions], seen=(export, there))
+        self._is_shared = any(not name.endswith(PLACEHOLDER) for name in there.subjects - export.subjects)
 
-def _set_config(client: RegistryClient, name: str, config: dict[str, Any]) -> None:
-    body = {"compatibility" if key == "compatibilityLevel" else key: value for key, value in config.items()}
-    client.request("PUT", setting_path("config", name), body)
+    def run(self, *, dry_run: bool = False) -> Imported:
+        export, result = self._export, self._result
+        has = {place_of(each): each for each in self._there.versions}
+        versions = [each for each in _in_order(export) if each["subject"] not in self._stopped]
+        missing = [each for each in versions if place_of(each) not in has]
+        hidden = [each for each in versions if each["deleted"] and not has.get(place_of(each), {}).get("deleted")]
+        names = sorted({*export.subjects, *export.configs, *export.modes} - self._stopped)
+        configs = {name: changes for name in names if (changes := self._config_changes(name))}
+        modes = {name: self._final_mode(name) for name in names}
+        new_modes = [name for name in names if modes[name] != self._there.modes.get(name)]
+        result.present = len(versions) - len(missing)
+        result.changed = [f"the soft delete of {_name(each)}" for each in hidden]
+        result.changed += [f"the settings of {_owner(name)}" for name in configs]
+        result.changed += [f"the mode of {_owner(name)}" for name in new_modes]
+        if self._follows:
+            extra = (has[place] for place in sorted(has.keys() - map(place_of, export.versions)))
+            result.notes += [f"Only the target has {_name(each)}." for each in extra if not each["deleted"]]
+        if dry_run:
+            result.added = list(map(_name, missing))
+            return result
+        # In the mode IMPORT, even a read-only subject takes changes.
+        opened = {each["subject"] for each in missing + hidden} | {name for name in configs if name != context_of(name)}
+        placeholders = {name for name in self._there.subjects if name.endswith(PLACEHOLDER)}
+        try:
+            with expected_shape():
+                for name in placeholders:
+                    delete(self._client, name, None, permanent=True)
+                for name in opened:
+                    self._set_mode(name, _IMPORT)
+                self._write(missing, hidden, configs)
+                for name in sorted({*opened, *new_modes}, reverse=True):  # the global one may forbid all changes
+                    self._set_mode(name, modes[name])
+        except RegistryError as error:
+            advice = "The import is not complete, and its subjects take no other schemas until you run it again"
+            raise RegistryError(f"{str(error).rstrip('.')}. {advice}", error.status, error.code) from None
+        if touched := {*opened, *new_modes, *configs}:
+            result.seen = export, export_registry(self._client, self._there, touched)
+            self._verify(missing, result.seen[1])
+        return result
 
+    def _write(self, missing: list[Any], hidden: list[Any], configs: dict[str, dict[str, Any]]) -> None:
+        for each in missing:
+            with self._noting_refusal(_name(each), each["subject"]):
+                if stopped := self._stopped & {each["subject"], *(subject for subject, _ in referenced_by(each))}:
+                    raise RegistryError(f"it waits for the conflict of {min(stopped)}", 409)
+                self._add(each)
+                self._result.added.append(_name(each))
+        for each in reversed(hidden):  # a version goes before those that it refers to
+            with self._noting_refusal(f"the soft delete of {_name(each)}"):
+                if each["subject"] not in self._stopped:
+                    delete(self._client, each["subject"], each["version"], permanent=False)
+        for name, changes in configs.items():
+            for key, value in changes.items():  # one by one, so that a refused setting does not cost the others
+                with self._noting_refusal(f"the setting {key} of {_owner(name)}"):
+                    body = {"compatibility" if key == "compatibilityLevel" else key: value}
+                    self._client.request("PUT", setting_path("config", name), body)
+        taken = {(context_of(each["subject"]), each["id"]) for each in missing if each["subject"] not in self._stopped}
+        for context, highest in self._export.highest_ids.items():
+            if highest > self._there.highest_ids.get(context, 0) and (context, highest) not in taken:
+                self._use_up_id(context + PLACEHOLDER, highest)
 
-@contextmanager
-def _importing(client: RegistryClient, subjects: list[str], modes: dict[str, str]) -> Iterator[None]:
-    """Puts subjects into IMPORT mode. After a failure they stay in it, so that nobody takes the missing version
-    numbers.
-    """
-    try:
-        for subject in subjects:
-            client.request("PUT", setting_path("mode", subject), {"mode": _IMPORT}, force=True)
-        yield
-    except RegistryError as error:
-        advice = "The import is not complete, and its subjects take no other schemas until you run it again"
-        raise RegistryError(f"{str(error).rstrip('.')}. {advice}", error.status, error.code) from None
-    for subject in subjects:
-        if modes.get(subject, _IMPORT) == _IMPORT:
-            client.request("DELETE", setting_path("mode", subject))
-        else:
-            client.request("PUT", setting_path("mode", subject), {"mode": modes[subject]})
+    @contextmanager
+    def _noting_refusal(self, what: str, *stops: str) -> Iterator[None]:
+        try:
+            yield
+        except RegistryError as error:
+            if error.status not in _REFUSALS:
+                raise
+            self._result.conflicts.append(f"{what}: {error}")
+            self._stopped.update(stops)
 
+    def _verify(self, missing: list[Any], there: Export) -> None:
+        has = {place_of(each): each for each in there.versions}
+        for each in (each for each in missing if each["subject"] not in self._stopped):
+            kept = has.get(place_of(each))
+            if not kept or _identity(kept) != _identity(each) or each.get("guid") not in (None, kept.get("guid")):
+                self._result.conflicts.append(f"{_name(each)}: the registry has changed its text, id or GUID")
 
-def _add(client: RegistryClient, version: dict[str, Any], force: bool = False) -> None:
-    body = {name: value for name, value in version.items() if name not in ("subject", "deleted")}
-    try:
-        client.request("POST", path_of("subjects", version["subject"], "versions"), body, force=force)
-    except RegistryError as error:
-        raise RegistryError(f"{_name(version)}: {error}", error.status, error.code) from None
+    def _add(self, version: dict[str, Any]) -> None:
+        body = {name: value for name, value in version.items() if name not in ("subject", "deleted")}
+        self._client.request("POST", path_of("subjects", version["subject"], "versions"), body, force=self._force)
 
+    def _set_mode(self, name: str, mode: str | None) -> None:
+        with self._noting_refusal(f"the mode of {_owner(name)}"):
+            if mode:
+                self._client.request("PUT", setting_path("mode", name), {"mode": mode}, force=True)
+            elif self._client.find(setting_path("mode", name)):
+                self._client.request("DELETE", setting_path("mode", name))
 
-def _use_up_id(client: RegistryClient, context: str, highest: int) -> None:
-    """The API has no request for this, so a schema gets the id and is then deleted permanently."""
-    subject = context + _PLACEHOLDER
-    text = json.dumps({"type": "fixed", "name": f"{_PLACEHOLDER}_{highest}", "size": 1}, separators=(",", ":"))
-    client.request("PUT", setting_path("mode", subject), {"mode": _IMPORT}, force=True)
-    try:
-        _add(client, {"subject": subject, "version": 1, "id": highest, "schema": text})
-    except RegistryError as error:
-        if error.code != 42205:  # the id is used up already
-            raise
-    if client.find(path_of("subjects", subject, "versions"), deleted=True):
-        delete(client, subject, None, permanent=True)
-    if client.find(setting_path("mode", subject)):
-        client.request("DELETE", setting_path("mode", subject))
+    def _use_up_id(self, subject: str, highest: int) -> None:
+        """The API has no request for this, so a schema gets the id and is then deleted permanently."""
+        self._set_mode(subject, _IMPORT)
+        try:
+            self._add({"subject": subject, "version": 1, "id": highest, "schema": placeholder_text(highest)})
+            delete(self._client, subject, None, permanent=True)
+        except RegistryError as error:
+            if error.code != 42205:  # the id is used up already
+                raise
+        self._set_mode(subject, None)
 
+    def _config_changes(self, name: str) -> dict[str, Any]:
+        """Settings of the registry or of a context stay if they would apply to other subjects, too."""
+        wanted, has = self._export.configs.get(name, {}), self._there.configs.get(name, {})
+        if self._follows:  # `strict` is Klamm's own, so another registry cannot have it
+            wanted = dict.fromkeys(has.keys() - {"strict"}) | wanted
+        changes = {
+            key: value
+            for key, value in wanted.items()
+            if _meaning(name, key, has.get(key)) != _meaning(name, key, value)
+        }
+        has_own = any(_meaning(name, key, value) is not None for key, value in has.items())
+        if changes and ((has_own and not self._follows) or (self._is_shared and name == context_of(name))):
+            self._result.notes.append(
+                f"The target keeps its settings for {_owner(name)}. The source has {json.dumps(wanted)}."
+            )
+            return {}
+        return changes
 
-def _import_configs(client: RegistryClient, export: Export, is_shared: bool, result: Imported) -> None:
-    """Global settings stay if they would apply to other subjects, too."""
-    for name, wanted in sorted(export.configs.items()):
-        has = client.find(setting_path("config", name)) or {}
-        if all(has.get(key, _DEFAULT_CONFIG.get(key, False) if not name else None) == wanted[key] for key in wanted):
-            continue
-        is_default = all(_is_default(key, value) for key, value in has.items())
-        if (has if name else is_shared or not is_default) or (is_shared and name == context_of(name)):
-            result.notes.append(f"{_owner(name)} keeps its settings. The export has {json.dumps(wanted)}.")
-            continue
-        _set_config(client, name, wanted)
-
-
-def _is_default(key: str, value: object) -> bool:
-    return value in (None, _DEFAULT_CONFIG[key]) if key in _DEFAULT_CONFIG else not value
-
-
-def _import_modes(client: RegistryClient, export: Export, is_shared: bool, result: Imported) -> None:
-    """The global one comes last, because it may forbid all changes."""
-    for name, wanted in sorted(export.modes.items(), reverse=True):
-        has = (client.find(setting_path("mode", name)) or {}).get("mode")
-        if has == wanted:
-            continue
-        if has not in (None, None if name else "READWRITE") or (is_shared and name == context_of(name)):
-            result.notes.append(f"{_owner(name)} keeps its mode. The export has {wanted}.")
-            continue
-        client.request("PUT", setting_path("mode", name), {"mode": wanted}, force=True)
+    def _final_mode(self, name: str) -> str | None:
+        wanted, has, is_subject = self._export.modes.get(name), self._there.modes.get(name), name != context_of(name)
+        has = None if is_subject and has == _IMPORT else has
+        if self._follows and is_subject:
+            return None if wanted == _IMPORT else wanted
+        if wanted in (None, has) or (self._follows and (wanted == _IMPORT or not name)):
+            return has
+        if has not in (None, None if name else "READWRITE") or (self._is_shared and not is_subject):
+            self._result.notes.append(f"The target keeps its mode for {_owner(name)}. The source has {wanted}.")
+            return has
         if wanted != "READWRITE":
-            result.notes.append(f"{_owner(name)} now has the mode {wanted}, as in the export.")
+            self._result.notes.append(f"The mode of {_owner(name)} is now {wanted}, as in the source.")
+        return wanted
+
+
+def _meaning(name: str, key: str, value: object) -> object:
+    """None for a global setting that has its default. Elsewhere, even that value overrides another."""
+    return None if not name and (value == _DEFAULT_CONFIG[key] if key in _DEFAULT_CONFIG else not value) else value
 
 
 def _in_order(export: Export) -> list[dict[str, Any]]:
@@ -202,13 +252,6 @@ def _in_order(export: Export) -> list[dict[str, Any]]:
     raise RegistryError("nothing was imported, because the references in the export form a cycle")
 
 
-def _is_kept(client: RegistryClient, version: dict[str, Any]) -> bool:
-    found = client.find(path_of("subjects", version["subject"], "versions", version["version"]), deleted=True)
-    if found is None or _identity({**found, "subject": version["subject"]}) != _identity(version):
-        return False
-    return "guid" not in version or found.get("guid") == version["guid"]
-
-
 def _identity(version: dict[str, Any]) -> tuple[object, ...]:
     return version["id"], version.get("schemaType") or "AVRO", version["schema"], referenced_by(version)
 
@@ -218,4 +261,4 @@ def _name(version: dict[str, Any]) -> str:
 
 
 def _owner(name: str) -> str:
-    return name or "The registry"
+    return name or "the registry"

@@ -49,6 +49,11 @@ def qualified(subject: str, context: str) -> str:
     return subject if _CONTEXT.match(subject) else context + subject
 
 
+def is_in_context_of(subject: str, document: Mapping[str, Any]) -> bool:
+    """False if the registry has answered a request for this subject from another context."""
+    return context_of(document.get("subject") or subject) == context_of(subject)
+
+
 def references_in(document: Mapping[str, Any]) -> tuple[Reference, ...]:
     """Reads the references of a response."""
     listed = document.get("references") or ()

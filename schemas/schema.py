@@ -15,6 +15,16 @@ class SchemaType(StrEnum):
     JSON = "JSON"
 
 
+WELL_FORMED: Final = "well-formed"
+"""For this form, `render` refuses only a text that no registry could parse, and returns any other as it is."""
+PLACEHOLDER: Final = "_klamm_highest_id"
+
+
+def placeholder_text(schema_id: int) -> str:
+    """The schema with which an import uses up an id. No record has it, so another import may take that id."""
+    return f'{{"type":"fixed","name":"{PLACEHOLDER}_{schema_id}","size":1}}'
+
+
 class InvalidSchemaError(ValueError):
     """The schema cannot be used. The message says where and why."""
 

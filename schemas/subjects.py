@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
-from .resolver import context_of, get_imports, get_version
+from .resolver import context_of, get_imports, get_version, is_in_context_of
 from .schema import Reference, Schema, SchemaType, directions_of
 from .sources import imported_names
 
@@ -118,7 +118,8 @@ def _register(client: RegistryClient, subject: str, body: dict[str, Any], normal
 
 def _look_up(client: RegistryClient, subject: str, body: dict[str, Any], normalize: bool = False) -> int | None:
     try:
-        return int(client.request("POST", path_of("subjects", subject), body, normalize=normalize)["version"])
+        found = client.request("POST", path_of("subjects", subject), body, normalize=normalize)
+        return int(found["version"]) if is_in_context_of(subject, found) else None
     except RegistryError as error:
         if error.status != 404:
             raise

@@ -25,6 +25,7 @@ T = TypeVar("T")
 Setting = tuple[str, ...]
 """The parts of a setting's path, such as ("mode",) or ("config", "orders-value")."""
 RETIRED: Final = "klamm-testing-retired"
+_INVALID_SCHEMA: Final = 42201
 _ID_IS_TAKEN: Final = 42205
 _ACCEPT_ALL: Final = {"compatibility": "NONE", "validateNewSchemas": False}
 
@@ -122,7 +123,8 @@ class SchemaCleaner:
         self._retired.finish(registry)
         for subject in registry.get("/subjects"):
             if subject == context_of(subject) + RETIRED:
-                self._delete("subjects", subject)  # with its level and its mode
+                for kind in ("subjects", "mode", "config"):
+                    self._delete(kind, subject)
 
     def _delete_versions(self, versions: Collection[Version], *, permanent: bool) -> None:
         """Deletes versions. A version can only be deleted after those that refer to it."""
@@ -177,10 +179,15 @@ class RetiredSchemas:
             if key in self._done or key in self._waiting:
                 continue
             # A copy has the same id, unless the registry takes it for another spelling of an earlier one.
-            if not found.get("references") and _copy(registry, context, version, copies)["id"] == found["id"]:
-                self._done.add(key)
-            else:
-                self._waiting[key] = _body(registry, context, found, copies) | {"id": found["id"]}
+            try:
+                if not found.get("references") and _copy(registry, context, version, copies)["id"] == found["id"]:
+                    self._done.add(key)
+                    continue
+            except RegistryError as error:
+                if error.code != _INVALID_SCHEMA:  # only an import accepts it
+                    raise
+            kept = {name: found.get(name) for name in ("id", "metadata", "ruleSet")}
+            self._waiting[key] = _body(registry, context, found, copies) | kept
 
     def finish(self, registry: RegistryClient) -> None:
         """Imports the schemas with references again. Call it after the versions were deleted permanently, which frees
@@ -221,5 +228,6 @@ def _body(registry: RegistryClient, context: str, found: dict[str, Any], copies:
         "schema": found["schema"],
         "schemaType": found["schemaType"],
         "metadata": metadata,
+        "ruleSet": {},
         "references": references,
     }

@@ -23,6 +23,7 @@ class Parsed(NamedTuple):
     root: Type
     imported: frozenset[str]
     wrong_defaults: list[tuple[str, Field]]  # with their paths, also in references; only `validate` looks for them
+    odd_names: list[tuple[str, str]]  # with their paths: those that only older registries accept
 
 
 def parse(schema: Schema, *, validate: bool = False) -> Parsed:
@@ -35,7 +36,7 @@ def parse(schema: Schema, *, validate: bool = False) -> Parsed:
         imported = frozenset(parser.read(each.text, each.name).full_name for each in schema.imports)
         parser.validate = validate
         root = parser.read(schema.text, "")
-        return Parsed(root, imported, parser.wrong_defaults() if validate else [])
+        return Parsed(root, imported, parser.wrong_defaults() if validate else [], parser.odd_names)
     except RecursionError:
         raise InvalidSchemaError("the schema is nested too deeply, or a default contains itself") from None
 
@@ -43,6 +44,7 @@ def parse(schema: Schema, *, validate: bool = False) -> Parsed:
 class _Parser:
     def __init__(self) -> None:
         self.validate = False
+        self.odd_names: list[tuple[str, str]] = []
         self._named: dict[str, Type] = {}  # a type without a kind has been used, but not yet defined
         self._open_records: list[str] = []
         self._first_uses: dict[str, str] = {}
@@ -106,7 +108,9 @@ class _Parser:
         given = _text(node, "namespace")
         name = _full_name(_required(node, "name", str, path), namespace if given is None else given)
         path = path or name.rpartition(".")[2]
-        self._check_names(name.split("."), path)
+        *spaces, short_name = name.split(".")
+        self._check_names([short_name], path)
+        self._note_odd_names(spaces, path)
         if name in PRIMITIVES:
             raise _error(path, "has the name of a primitive type")
         made = self._named.setdefault(name, Type("", name))
@@ -117,7 +121,7 @@ class _Parser:
         made.kind = "record" if made.is_error else node["type"]
         made.doc, made.properties = _text(node, "doc"), properties
         made.aliases = tuple(dict.fromkeys(_full_name(alias, made.namespace) for alias in _aliases(node, path)))
-        self._check_names([alias.rpartition(".")[2] for alias in made.aliases], path)
+        self._note_odd_names([alias.rpartition(".")[2] for alias in made.aliases], path)
         {"record": self._fill_record, "enum": self._fill_enum, "fixed": _fill_fixed}[made.kind](made, node, path)
         return self._named[name]
 
@@ -162,6 +166,12 @@ class _Parser:
             letters = name.replace("_", "a")
             if not letters[:1].isalpha() or not all(each.isalpha() or each.isdecimal() for each in letters):
                 raise _error(path, f"has the name {name!r}. Use letters, digits and _, and do not begin with a digit")
+        self._note_odd_names(names, path)
+
+    def _note_odd_names(self, names: list[str], path: str) -> None:
+        self.odd_names += [
+            (path, name) for name in names if self.validate and not (name.isascii() and name.isidentifier())
+        ]
 
 
 def _fill_fixed(fixed: Type, node: dict[str, Any], path: str) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from ..schema import Difference, Direction, Forms, Schema
-from .document import Document
+from ..schema import WELL_FORMED, Difference, Direction, Forms, Schema
+from .document import Document, parse_text
 from .findings import Finding, TooComplexError, Versions
 from .graph import load
 from .proof import Proof
@@ -21,11 +21,13 @@ def check(schema: Schema) -> Forms:
         json.dumps(document.contents, separators=(",", ":"), ensure_ascii=False, sort_keys=sort_keys)
         for sort_keys in (False, True)
     )
-    return Forms(stored, normalized)
+    return Forms(stored, normalized, document.flaw)
 
 
 def render(schema: Schema, form: str) -> str:
     """A JSON Schema has only one form."""
+    if form == WELL_FORMED:
+        parse_text(schema.text, "the schema")
     return schema.text
 
 

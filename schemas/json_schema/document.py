@@ -41,6 +41,12 @@ _VALIDATORS: Final[dict[Draft, Any]] = {
 _NEWER_KEYWORD: Final = re.compile(
     r'"(\$defs|\$anchor|prefixItems|dependent(Required|Schemas)|unevaluated(Items|Properties)|m(in|ax)Contains)"\s*:'
 )
+_HARMLESS_RULES: Final = ("uniqueItems", "minItems", "minimum", "exclusiveMinimum", "pattern", "dependencies")
+"""Rules of the meta-schemas that Confluent's registry does not apply. It checks only the types of the keywords."""
+_UNREAD_KEYWORDS: Final = frozenset(
+    {"definitions", "$defs", "examples", "$comment", "deprecated", "contentSchema", "$vocabulary"}
+)
+"""Anything may stand in these. A definition is checked when a `$ref` leads to it."""
 _DEPTH_MAX: Final = 100
 _QUOTED_LENGTH_MAX: Final = 200
 
@@ -49,15 +55,16 @@ class Document:
     """A schema and those that it refers to. :raises InvalidSchemaError: one of them is not a JSON Schema"""
 
     def __init__(self, schema: Schema) -> None:
-        self.contents = _parse(schema.text, "the schema")
-        self.imports = {each.name: _parse(each.text, f"the reference {each.name}") for each in schema.imports}
+        self.contents = parse_text(schema.text, "the schema")
+        self.imports = {each.name: parse_text(each.text, f"the reference {each.name}") for each in schema.imports}
         declared = declared_draft(self.contents)
         self.drafts = [declared or Draft.V7]
         """The drafts by which it may be read. Without `$schema`, Confluent takes 7, and Python's libraries 2020-12."""
-        for name, contents in (("the schema", self.contents), *self.imports.items()):
+        self.flaw = check_against_draft(self.contents, self.drafts[0], "the schema")
+        for name, contents in self.imports.items():
             check_against_draft(contents, declared_draft(contents) or self.drafts[0], name)
         undeclared = [each for each in (self.contents, *self.imports.values()) if declared_draft(each) is None]
-        if declared is None and not any(_mistake(each, Draft.V2020) for each in undeclared):
+        if declared is None and not any(_errors(each, Draft.V2020) for each in undeclared):
             self.drafts.append(Draft.V2020)
         self.likely_draft = self.drafts[-1 if _NEWER_KEYWORD.search(schema.text) else 0]
         """The draft that its author meant."""
@@ -92,24 +99,36 @@ def declared_draft(contents: Any) -> Draft | None:
     return _DRAFTS.get(uri.partition("://")[2].rstrip("#")) if isinstance(uri, str) else None
 
 
-def check_against_draft(contents: Any, draft: Draft, name: str) -> None:
-    """:raises InvalidSchemaError: the draft's meta-schema does not allow it"""
-    if mistake := _mistake(contents, draft):
-        raise InvalidSchemaError(f"{name} is not valid in draft {draft.value} of JSON Schema: {mistake}")
+def check_against_draft(contents: Any, draft: Draft, name: str) -> str:
+    """Returns a harmless flaw, or "". :raises InvalidSchemaError: the draft's meta-schema finds a real mistake"""
+    errors = _errors(contents, draft)
+    mistakes = [each for each in errors if not _is_harmless(each)]
+    if (error := best_match(mistakes or errors)) is None:
+        return ""
+    place = f"at #/{'/'.join(map(str, error.absolute_path))}, {error.message[:_QUOTED_LENGTH_MAX]}"
+    problem = f"{name} is not valid in draft {draft.value} of JSON Schema: {place}"
+    if mistakes:
+        raise InvalidSchemaError(problem)
+    return f"Some validators will say that {problem}."
 
 
-def _mistake(contents: Any, draft: Draft) -> str:
+def _errors(contents: Any, draft: Draft) -> list[Any]:
     validator = _VALIDATORS[draft]
     try:
-        error = best_match(validator(validator.META_SCHEMA).iter_errors(contents))
+        return list(validator(validator.META_SCHEMA).iter_errors(contents))
     except RecursionError:
-        return "it is nested too deeply"
-    if error is None:
-        return ""
-    return f"at #/{'/'.join(map(str, error.absolute_path))}, {error.message[:_QUOTED_LENGTH_MAX]}"
+        raise InvalidSchemaError("the schema is nested too deeply") from None
 
 
-def _parse(text: str, name: str) -> Any:
+def _is_harmless(error: Any) -> bool:
+    if error.validator in _HARMLESS_RULES or not _UNREAD_KEYWORDS.isdisjoint(error.absolute_schema_path):
+        return True
+    alternatives = {each.schema_path[0] for each in error.context}  # of an `anyOf`
+    return bool(alternatives - {each.schema_path[0] for each in error.context if not _is_harmless(each)})
+
+
+def parse_text(text: str, name: str) -> Any:
+    """:raises InvalidSchemaError: it is not JSON that can be stored"""
     try:
         contents = parse_json(text)
         json.dumps(contents, ensure_ascii=False).encode()  # half of a surrogate pair could not be stored

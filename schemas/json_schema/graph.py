@@ -6,6 +6,7 @@ References are looked up among the given documents alone: nothing is fetched, an
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, Final
 from urllib.parse import urljoin
@@ -145,6 +146,9 @@ class _Loader:
             # The name of a reference is the `$ref` as it is written, whatever `$id` is around it.
             target = self._by_name.get(reference.partition("#")[0], resolver).lookup(reference)
         except (Unresolvable, ValueError, TypeError, AttributeError, LookupError):  # the others: a pointer into a value
+            if "#/$defs/" in str(reference):  # Confluent's registry finds it under the older keyword, too
+                with suppress(InvalidSchemaError):
+                    return self._follow(reference.replace("#/$defs/", "#/definitions/"), resolver, following)
             raise InvalidSchemaError(
                 f"the $ref {str(reference)[:200]!r} is neither a part of the schema nor the name of one of its "
                 "references. Nothing is fetched: register that schema, and name it in `references`"
@@ -195,6 +199,9 @@ def _keywords(contents: dict[str, Any], draft: Draft) -> dict[str, Any]:
     if "$ref" in contents and draft <= Draft.V7:
         return {"$ref": contents["$ref"]}
     found = {keyword: value for keyword, value in contents.items() if keyword in _SINCE and _SINCE[keyword] <= draft}
+    for keyword in (*COMBINATIONS, "type", "multipleOf"):  # flaws that `check_against_draft` lets pass
+        if not found.get(keyword):
+            found.pop(keyword, None)
     if isinstance(found.get("type"), str):
         found["type"] = [found["type"]]
     if isinstance(found.get("items"), list):
@@ -204,7 +211,7 @@ def _keywords(contents: dict[str, Any], draft: Draft) -> dict[str, Any]:
         found.setdefault("dependentRequired" if isinstance(needed, list) else "dependentSchemas", {})[name] = needed
     if draft is Draft.V4:
         for exclusive, bound in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
-            if found.pop(exclusive, False):
+            if found.pop(exclusive, False) and bound in found:
                 found[exclusive] = found.pop(bound)
         if "integer" in found.get("type", ()) and "number" not in found["type"]:
             found[NO_FRACTION] = True

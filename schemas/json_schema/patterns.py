@@ -12,6 +12,7 @@ import re2
 from ..schema import InvalidSchemaError
 
 _ESCAPE: Final = re.compile(r"\\(?:u([0-9a-fA-F]{4})|.)", re.DOTALL)
+_NOT_IN_PYTHON: Final = re.compile(r"\\[pPkhHRQEzGXVe]|\\[wds]-")  # valid in Java or JavaScript
 _MEMORY_BYTES: Final = 1 << 20
 
 
@@ -21,7 +22,7 @@ def check_pattern(pattern: str) -> None:
         return
     try:
         with warnings.catch_warnings(action="ignore"):
-            re.compile(re.sub(r"\\[pPk]", "p", pattern).replace("(?<", "(?:<"))  # Python lacks these of JavaScript
+            re.compile(_NOT_IN_PYTHON.sub("p", pattern).replace("(?<", "(?:<"))
     except (re.error, OverflowError, RecursionError) as error:
         raise InvalidSchemaError(f"the pattern {pattern[:200]!r} is not a valid regular expression: {error}") from None
 

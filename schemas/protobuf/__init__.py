@@ -6,22 +6,26 @@ Only source text needs grpcio-tools. A codec for descriptors works without it.
 from __future__ import annotations
 
 import base64
+import re
 from dataclasses import replace
+from typing import Final
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from ..formats import Codec
-from ..schema import Difference, Direction, Forms, InvalidSchemaError, Schema
+from ..schema import WELL_FORMED, Difference, Direction, Forms, InvalidSchemaError, Schema
 from .comparison import compare_files
 from .files import load
 from .printer import print_file
 from .records import IndexedCodec
 
+_SYNTAX_ERROR: Final = re.compile(r"\d: (Expected|Missing|Reached end)|^the (schema is|descriptor)")
+
 
 def check(schema: Schema) -> Forms:
     """A descriptor is stored as source text too, and that text must compile: the compiler checks more than a pool."""
     loaded = load(schema)
-    if loaded.is_repaired:  # printing would change its options or imports
+    if loaded.is_repaired:  # printing would change its options, imports or names
         return Forms(schema.text, schema.text, loaded.hazard)
     try:
         stored = print_file(loaded)
@@ -40,6 +44,14 @@ def check(schema: Schema) -> Forms:
 
 def render(schema: Schema, form: str) -> str:
     """The form "serialized" is the `FileDescriptorProto` in Base64."""
+    if form == "ignore_extensions":
+        raise InvalidSchemaError("the format ignore_extensions is not supported; leave it out")
+    if form == WELL_FORMED:
+        try:
+            load(schema)
+        except InvalidSchemaError as error:
+            if _SYNTAX_ERROR.search(str(error)):
+                raise
     if form != "serialized":
         return schema.text
     file = FileDescriptorProto.FromString(load(schema).file.SerializeToString())

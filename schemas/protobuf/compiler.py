@@ -18,13 +18,13 @@ from typing import Final, NamedTuple
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
 from ..schema import InvalidSchemaError
-from . import built_in, source
+from . import built_in, repairs, source
 from .descriptors import import_lists
 
 _ERRORS_MAX: Final = 5
 _ERROR_LENGTH_MAX: Final = 400
 _ROUNDS_MAX: Final = 20  # protoc reports only the first unknown option of each field or message
-_UNKNOWN_OPTION: Final = re.compile(r'^\S+: Option "\(([\w.]+)\)[^"]*" (?:unknown|is resolved to)', re.MULTILINE)
+_UNKNOWN_OPTION: Final = re.compile(r'^\S+: Option "\(?([\w.]+)[^"]*" (?:unknown|is resolved to)', re.MULTILINE)
 _STDERR_LOCK: Final = threading.Lock()
 
 
@@ -34,9 +34,9 @@ class Compiled(NamedTuple):
     file: FileDescriptorProto
     text: str | None = None
     is_repaired: bool = False
-    """The source compiled only without its undefined custom options, or with other imports."""
+    """The source compiled only without its undefined options, with other imports, or with `repairs`."""
     hazard: str = ""
-    """What is wrong with its imports."""
+    """Why protoc refuses the source, apart from undefined options."""
 
 
 def compile_source(text: str, imports: Mapping[str, FileDescriptorProto], added: Sequence[str] = ()) -> Compiled:
@@ -54,22 +54,25 @@ def compile_source(text: str, imports: Mapping[str, FileDescriptorProto], added:
     with tempfile.TemporaryDirectory(prefix="klamm-protoc-") as temporary:
         folder = Path(temporary)
         (folder / "imports").write_bytes(known.SerializeToString())
-        compiled = _compile_known(folder, text, names)
+        compiled, hazard = _compile_known(folder, text, names)
         file = FileDescriptorSet.FromString((folder / "result").read_bytes()).file[0]
     _rename_imports(file, names)
     source.restore_map_entries(file)
-    return Compiled(file, compiled, compiled != text)
+    return Compiled(file, compiled, compiled != text, hazard)
 
 
-def _compile_known(folder: Path, text: str, names: Mapping[str, str]) -> str:
-    """Returns the text that compiled: without undefined custom options, which other registries accept."""
+def _compile_known(folder: Path, text: str, names: Mapping[str, str]) -> tuple[str, str]:
+    """Returns the text that compiled, without what only other registries accept, and the errors before its repair."""
+    hazard = ""
     for _ in range(_ROUNDS_MAX):
         (folder / "schema").write_bytes(text.encode())
         if _run_protoc(folder):
-            return text
+            return text, hazard
         output = (folder / "errors").read_text(encoding="utf-8", errors="replace").replace(f"{folder}/", "")
         unknown = set(_UNKNOWN_OPTION.findall(output))
         if not unknown or (rest := source.without_options(text, unknown)) == text:
+            rest, hazard = repairs.repaired(text, output), hazard or _errors(output, names)
+        if rest == text:
             break
         text = rest
     raise InvalidSchemaError(_errors(output, names))

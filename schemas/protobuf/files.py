@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import copy
 import functools
 import re
 from collections.abc import Collection, Mapping
@@ -15,7 +16,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError
 
 from ..schema import InvalidSchemaError, Schema
-from . import built_in, source
+from . import built_in, repairs, source
 from .compiler import Compiled, compile_source
 from .descriptors import Field, default_json_name, fields_of, import_lists, messages_of, qualified
 
@@ -35,9 +36,9 @@ class LoadedFile:
     source: str | None
     """The text that the file's source information refers to. None if it came as a descriptor."""
     is_repaired: bool
-    """`file` differs from the given text: it lacks custom options that nothing defines, or has other imports."""
+    """`file` differs from the given text: it lacks options that nothing defines, has other imports, or other names."""
     hazard: str
-    """What is wrong with the imports of the given text."""
+    """Why protoc refuses the given text."""
 
 
 @functools.lru_cache(maxsize=16)
@@ -60,6 +61,7 @@ class _Loader:
     def __init__(self, given: Mapping[str, str], for_records: bool) -> None:
         self.pool: Any = descriptor_pool.DescriptorPool()
         self.files: dict[str, FileDescriptorProto] = {}
+        self._unrestored: dict[str, FileDescriptorProto] = {}  # protoc checks the names in imports, too
         self._given = given
         self._for_records = for_records
         self._started = {_OWN_NAME}
@@ -93,6 +95,10 @@ class _Loader:
             raise InvalidSchemaError(self._missing(missing[0]))
         if missing:
             _forget_imports(file, missing)
+        if compiled.hazard and name != _OWN_NAME:
+            self._unrestored[name] = copy.deepcopy(file)
+        if compiled.hazard:
+            repairs.restore_names(file)
         try:
             self.pool.AddSerializedFile(file.SerializeToString())
         except TypeError as error:
@@ -117,6 +123,7 @@ class _Loader:
         if added:
             shown = ", ".join(each[:200] for each in added[:_NAMES_SHOWN_MAX])
             faults.append(f"it uses a reference that it does not import; import it by its name ({shown}).")
+        faults += filter(None, [compiled.hazard])
         if not faults:
             return compiled
         _forget_imports(compiled.file, missing)
@@ -128,7 +135,7 @@ class _Loader:
         """Also returns the references that the text does not import, if it needs any of them."""
         empty = {each: FileDescriptorProto() for each in missing}
         try:
-            return compile_source(text, self.files | empty), []
+            return compile_source(text, self.files | self._unrestored | empty), []
         except InvalidSchemaError as error:
             # A file comes after those that it needs, so its references are among the earlier ones.
             added = [each for each in takewhile(name.__ne__, self._given) if each not in named]
@@ -139,7 +146,7 @@ class _Loader:
                     self.require(each)
             except InvalidSchemaError:
                 raise error from None
-        return compile_source(text, self.files | empty, added), added
+        return compile_source(text, self.files | self._unrestored | empty, added), added
 
     def _missing(self, name: str) -> str:
         advice = "pip install 'klamm[registry]'" if name in built_in.NAMES else "add a reference to it"

@@ -73,17 +73,26 @@ def for_compiler(text: str, aliases: Mapping[str, str]) -> str:
     return "".join(parts) + text[done:]
 
 
+def without_comments(text: str) -> str:
+    """Keeps lines and columns."""
+    return _TOKEN.sub(lambda token: re.sub(r"[^\n]", " ", token[0]) if token["comment"] else token[0], text)
+
+
 def without_options(text: str, names: Collection[str]) -> str:
-    """Blanks out the custom options with these names, in a text whose syntax is valid. Keeps lines and columns."""
+    """Blanks out the options with these names, in a text whose syntax is valid. Keeps lines and columns."""
     tokens = [token for token in _TOKEN.finditer(text) if token.lastgroup != "comment"]
     words = [token[0] for token in tokens]
     hidden: set[int] = set()
     for start in range(1, len(words)):
-        if words[start] != "(" or words[start - 1] not in ("option", "[", ",") or start in hidden:
+        if (
+            (words[start] != "(" and words[start] not in names)
+            or words[start - 1] not in ("option", "[", ",")
+            or start in hidden
+        ):
             continue
         end = _end_of_option(words, start)
-        name, _, value = "".join(words[start + 1 : end]).partition(")")
-        if name in names and "=" in value:
+        name, is_assigned, _ = "".join(words[start:end]).partition("=")
+        if is_assigned and name.removeprefix("(").partition(")")[0] in names:
             before = next(index for index in range(start - 1, -1, -1) if index not in hidden)
             hidden.update(range(start, end))
             hidden.update([end] if words[end] == "," else [before] if words[before] == "," else [before, end])

@@ -95,7 +95,7 @@ def odd_schemas(number: int) -> Iterator[Schema]:
 
 
 def is_valid(schema: Schema) -> bool:
-    """For Java's parser, which also checks defaults."""
+    """For the strict parser of Java, which also checks defaults."""
     try:
         return not avro.check(schema).hazard
     except InvalidSchemaError:

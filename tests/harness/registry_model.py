@@ -40,13 +40,13 @@ def choose(random: Random, model: Model, new_one_in: int = 2) -> tuple[Step, Mod
     kind = random.choice(("register", "register", "level", "version", "version", "subject", "subject"))
     if kind == "subject" and model.versions:
         left = {number: (text, True) for number, (text, _) in model.versions.items() if live}
-        return Delete(None, permanent=not live), Model(left)
+        return Delete(None, permanent=not live), Model(left, model.level if left else None)
     if kind == "version" and model.versions:
         number = random.choice(live + gone)
         left = {each: (text, deleted or each == number) for each, (text, deleted) in model.versions.items()}
         if number in gone:
             del left[number]
-        return Delete(number, number in gone), Model(left, None if live == [number] or not left else model.level)
+        return Delete(number, number in gone), Model(left, model.level if left else None)
     if kind == "level":
         level = None if model.level and random.random() < 0.5 else random.choice(("NONE", "FULL", "FORWARD"))
         return SetLevel(level), model._replace(level=level)

@@ -77,6 +77,18 @@ def test_one_schema_has_one_id_however_it_is_spelled(api: RegistryApi) -> None:
         ("POST /subjects/u/versions", {"schema": USER, "references": [{}]}, 42201),
         ("GET /subjects/a/versions/0", {}, 42202),
         ("PUT /config", {"compatibility": "SOME"}, 42203),
+        ("PUT /config", {"compatability": "FULL"}, 42203),
+        ("PUT /config", {"normalise": False}, 42203),
+        ("PUT /config", {"validateFields": True}, 42203),
+        ("PUT /config", {"aliasForDeks": "b"}, 42203),
+        ("PUT /config", {"defaultRuleSet": {"domainRules": [{"name": "x"}]}}, 42203),
+        ("POST /subjects/a/versions", {"schema": V2, "ruleSet": {"domainRules": [7]}}, 400),
+        ("POST /subjects/a/versions", {"schema": V2, "schemaTagsToAdd": [{"tags": ["PII"]}]}, 42201),
+        ("POST /subjects/a/versions", {"schema": V2, "propagateSchemaTags": True}, 42201),
+        ("POST /subjects/b/versions", {"schema": record(größe="int")}, 42201),
+        ("GET /subjects/a/versions/1?findTags=PII", {}, 400),
+        ("GET /schemas?aliases=true", {}, 400),
+        ("GET /schemas?ruleType=ENCRYPT", {}, 400),
         ("PUT /mode", {"mode": "SOME"}, 42204),
         ("PUT /mode", {"mode": "IMPORT"}, 42205),
         ("POST /subjects/a/versions", {"schema": V2, "id": 9}, 42205),
@@ -198,7 +210,7 @@ def test_a_soft_delete_hides_and_a_hard_one_never_frees_the_id(api: RegistryApi)
     assert api("GET /subjects/a/versions?deleted=true") == [1, 3]
     api("PUT /config/a", compatibility="NONE")
     assert api("DELETE /subjects/a") == [1, 3]
-    assert (api.refusal("DELETE /subjects/a"), api.refusal("GET /config/a")) == (40404, 40408)
+    assert (api.refusal("DELETE /subjects/a"), api("GET /config/a")) == (40404, {"compatibilityLevel": "NONE"})
     assert (api("GET /subjects"), api("GET /subjects?deletedOnly=true")) == ([], ["a"])
     assert api("DELETE /subjects/a?permanent=true") == [1, 3]
     assert api.refusal("GET /schemas/ids/2") == 40403
@@ -382,8 +394,9 @@ def test_read_only_refuses_all_that_is_new(api: RegistryApi) -> None:
     api.register("a", V1)
     api("PUT /mode", mode="READONLY")
     assert api.register("a", V1) == (1, 1)
-    for request in ("POST /subjects/a/versions", "DELETE /subjects/a", "DELETE /subjects/a/versions/1", "PUT /config"):
+    for request in ("POST /subjects/a/versions", "DELETE /subjects/a", "DELETE /subjects/a/versions/1"):
         assert api.refusal(request, schema=V2) == 42205
+    assert api.refusal("PUT /config", compatibility="NONE") == 42205
     api("PUT /mode/a", mode="READWRITE")
     assert api.register("a", V2) == (2, 2)
     api("PUT /mode", mode="READONLY_OVERRIDE")

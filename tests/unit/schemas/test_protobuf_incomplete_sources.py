@@ -88,3 +88,30 @@ def test_a_file_with_wrong_imports_can_be_imported() -> None:
 def test_a_type_that_nothing_defines_is_refused(given: Schema, error: str) -> None:
     with pytest.raises(InvalidSchemaError, match=error):
         protobuf.check(given)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("body", "value"),
+    [
+        ("package my-db.2024.x; // it's\nmessage M { int32 id = 1; .my-db.2024.x.M m = 2; }", {"m": {"id": 1}}),
+        ("message M { int32 id = 1; int32 user_id = 2; int32 userId = 3; }", {"user_id": 1, "userId": 2}),
+        ("message M { int32 id = 1; optional int32 _id = 2; map<string, int32> Id = 3; }", {"_id": 1, "Id": {"a": 2}}),
+        ("message M { int32 id = 1; E e = 2; enum E { on = 0; ON = 1; E_ON = 2; } }", {"e": "ON"}),
+        ("message M { int32 id = 1; E e = 2; } enum E { NONE = 0; A = 1; } enum F { NONE = 0; }", {"e": "A"}),
+        ("message M { int32 id = 1; E e = 2; enum E { A = 1; B = -1; } }", {"e": "B"}),
+        ("message M { int32 id = 1; E e = 2; enum E { A = 1; B = 0; C = 1; } }", {"e": "A"}),
+        ('message M { int32 id = 1; string s = 2 [default = "a-b"]; float f = 3 [default = 1e-5]; }', {"s": "x"}),
+        ("option unknown = 1; message M { int32 id = 1; int32 a-b = 2; }", {"a_b": 1}),
+    ],
+)
+def test_what_connectors_write_is_a_hazard_and_works(body: str, value: dict[str, object]) -> None:
+    given = schema(body)
+    forms = protobuf.check(given)
+    assert forms.stored == given.text and "protoc refuses" in forms.hazard and not forms.is_invalid_if_new
+    serialized = replace(given, text=protobuf.render(given, "serialized"))
+    assert protobuf.codec(serialized).decode(protobuf.codec(given).encode(value)) == value
+    for field, is_incompatible in (("int32 id = 1; int32 more = 9;", False), ("string id = 1;", True)):
+        found = protobuf.compare(schema(body.replace("int32 id = 1;", field)), given, Direction.BACKWARD)
+        assert [each.is_incompatible for each in found] == [True] * is_incompatible
+    assert not protobuf.check(schema('import "m.proto"; message Top {}', m=body)).hazard

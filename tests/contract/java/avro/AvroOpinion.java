@@ -5,6 +5,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.ByteArrayOutputStream;
 import java.io.File;
 import java.util.HexFormat;
+import org.apache.avro.NameValidator;
 import org.apache.avro.Schema;
 import org.apache.avro.SchemaCompatibility;
 import org.apache.avro.generic.GenericDatumReader;
@@ -29,9 +30,9 @@ public class AvroOpinion {
   }
 
   static void judge(JsonNode each, ObjectNode opinion) throws java.io.IOException {
-    Schema reader = new Schema.Parser().parse(each.get("reader").asText());
+    Schema reader = new Schema.Parser(NameValidator.STRICT_VALIDATOR).parse(each.get("reader").asText());
     opinion.put("text", reader.toString());
-    Schema writer = new Schema.Parser().parse(each.get("writer").asText());
+    Schema writer = new Schema.Parser(NameValidator.STRICT_VALIDATOR).parse(each.get("writer").asText());
     opinion.put("verdict", SchemaCompatibility.checkReaderWriterCompatibility(reader, writer).getType().name());
     ArrayNode records = opinion.putArray("records");
     for (JsonNode record : each.get("records")) {

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from klamm.schemas import json_schema
-from klamm.schemas.schema import Forms, Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
+from klamm.schemas.schema import Direction, Forms, Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 
 ORDER = {
     "title": "Order",
@@ -106,3 +106,30 @@ def test_validation_ends_when_each_level_doubles_the_work() -> None:
     levels: Any = {str(n): {"allOf": [{"$ref": f"#/$defs/{n + 1}"}] * 2} for n in range(40)} | {"40": {"minimum": 0}}
     with pytest.raises(InvalidRecordError, match="too many levels"):
         json_schema.codec(schema({"$ref": "#/$defs/0", "$defs": levels})).encode(1)
+
+
+@pytest.mark.parametrize(
+    "flaw",
+    [
+        {"required": ["a", "a"]},
+        {"$schema": "http://json-schema.org/draft-04/schema#", "required": [], "exclusiveMinimum": True},
+        {"$schema": "http://json-schema.org/draft-04/schema#", "items": {"enum": [1, 1]}},
+        {"$schema": "https://json-schema.org/draft/2020-12/schema", "$id": "#/properties/a"},
+        {"type": ["object", "object"], "examples": "a", "$comment": 1},
+        {"items": {"minLength": -1, "multipleOf": 0, "anyOf": [], "enum": []}},
+        {"definitions": {"unused": {"type": "text"}, "odd": 7}},
+    ],
+)
+def test_a_harmless_flaw_is_a_hazard(flaw: dict[str, Any]) -> None:
+    old, new = (schema(flaw | {"properties": {"a": {"type": kind}}}) for kind in ("integer", "string"))
+    assert "Some validators" in json_schema.check(old).hazard
+    assert json_schema.codec(old).encode({"a": 1}) == b'{"a":1}'
+    assert json_schema.compare(new, old, Direction.BACKWARD)[0].is_incompatible
+
+
+@pytest.mark.parametrize(
+    "contents",
+    [{"items": {"$ref": "#/$defs/a"}, "definitions": {"a": {}}}, {"pattern": r"^(?!\.)[\w-.]+\z"}],
+)
+def test_spellings_of_javas_validator_are_accepted(contents: dict[str, Any]) -> None:
+    assert not json_schema.check(schema(contents)).hazard
