@@ -35,13 +35,14 @@ Options = tuple[tuple[str, Any], ...]
 # one in pieces.
 _RESPONSE_BYTES_MAX: Final = GRPC_MESSAGE_BYTES_MAX + RECORD_BATCH_BYTES_MAX
 _UNCOMPRESSED: Final[Options] = (
-    # Compressed messages are refused. grpcio 1.81 and older decompress a message completely before they check its size,
-    # so a small message could fill the memory. Klamm's own messages are never compressed; record batches may be.
-    ("grpc.compression_enabled_algorithms_bitset", 1),  # "identity" alone
+    # gRPC decompresses nothing, because no budget would count the result. Old versions even check its size only at the
+    # end. Klamm's own messages are never compressed; record batches may be.
     ("grpc.per_message_decompression", 0),
 )
+_REFUSES_COMPRESSION: Final = ("grpc.compression_enabled_algorithms_bitset", 1)  # "identity" alone
 _CHANNEL: Final[Options] = (
     *_UNCOMPRESSED,
+    _REFUSES_COMPRESSION,
     ("grpc.max_send_message_length", GRPC_MESSAGE_BYTES_MAX),
     ("grpc.max_receive_message_length", _RESPONSE_BYTES_MAX),
     ("grpc.enable_http_proxy", 0),
@@ -202,7 +203,10 @@ def broker_server(
     connections_max: int | None = None,
     setup_timeout_ms: int = SETUP_TIMEOUT_MS,
 ) -> grpc.aio.Server:
-    """Returns a broker's server for clients. It closes further connections at once, as all servers here do."""
+    """Returns a broker's server for clients. It closes further connections at once, as all servers here do.
+
+    It passes compressed requests on as they are. The interceptor `MemoryGuard` decompresses them.
+    """
     limits = (("grpc.max_concurrent_streams", _CLIENT_STREAMS_MAX), ("grpc.max_metadata_size", METADATA_BYTES_MAX))
     return grpc.aio.server(
         interceptors=interceptors,
@@ -226,6 +230,7 @@ def controller_server(network: NodeNetwork = TCP, *, connections_max: int | None
 
 
 def _node_server(network: NodeNetwork, role: NodeRole, options: Options) -> grpc.aio.Server:
+    options = (*options, _REFUSES_COMPRESSION)
     interceptors: tuple[grpc.aio.ServerInterceptor, ...] = ()
     if network.certificates is not None or role in network.protections:
         from .node_guard import NodeGuard

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
+from inspect import iscoroutine
 from traceback import clear_frames
 from typing import Any, NoReturn, cast
 
@@ -42,6 +43,12 @@ def read(requests: AsyncIterator[Any]) -> aclosing[Any]:
     return aclosing(cast(Any, aiter(requests)))
 
 
+async def read_next(context: Context) -> Any:
+    """The next request, or `grpc.aio.EOF`. A deserializer that needs time may return a coroutine for the request."""
+    request = await context.read()
+    return await request if iscoroutine(request) else request
+
+
 async def read_single(context: Context) -> Any:
     """The request of a call that has only one, but is served as a stream.
 
@@ -49,7 +56,7 @@ async def read_single(context: Context) -> Any:
     guards serve every request as a stream, and read it once they know the caller: attackers could fill the memory with
     large ones.
     """
-    request = await context.read()
+    request = await read_next(context)
     if request is grpc.aio.EOF:
         await end_call(context, grpc.StatusCode.INVALID_ARGUMENT, "the call has no request")
     return request

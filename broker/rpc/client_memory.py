@@ -48,6 +48,7 @@ class GrpcMemory:
         self.connections: Final[dict[str, GrpcConnection]] = {}  # by peer; `ConnectionWatch` removes them
         self.expelled: Final[dict[str, str]] = {}  # peers that `ConnectionWatch` must disconnect, with the reasons
         self.turns: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # of users who must wait
+        self.decompressing: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()  # by user
         self.long_requests: Final = LongRequests(self.calls)
 
     @property

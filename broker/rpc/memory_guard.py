@@ -1,20 +1,24 @@
 """The first interceptor at the gRPC port: counts each call and its messages against the budgets of its user.
 
 gRPC has received a request before the broker sees it, so waiting would free nothing: one that does not fit is refused.
+Compressed requests are decompressed here, when a method reads them. So that never happens before a login.
 """
 
 from __future__ import annotations
 
+import asyncio
 import inspect
+import zlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, Final, NamedTuple
 
 import grpc
 import grpc.aio
 
-from ...proto.errors import ThrottlingQuotaExceededError
-from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
-from ...transport.ended_calls import end_call, read_single
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.errors import InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError
+from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, USUAL_BATCH_BYTES_MAX
+from ...transport.ended_calls import end_call, read_next, read_single
 from .client_memory import COPIES, GrpcConnection, GrpcMemory
 from .errors import Context, abort_with
 
@@ -27,6 +31,11 @@ _BYTES_PER_OVERHEAD_BYTE: Final = 256
 _PRODUCE_STREAM: Final = "/klamm.v1.Broker/ProduceStream"
 _OF_NODES: Final = ("/klamm.v1.Forwarding/", "/klamm.v1.Replication/")
 """In a cluster without security, other brokers call these at the port for clients. They are never refused."""
+_COMPRESSED: Final = (b"\x1f", b"\x78")
+"""The first byte of gzip and of deflate; gRPC does not say which messages are compressed. In Protobuf, the one is not
+valid, and the other would be a number in field 15, which no request has."""
+_PIECE_BYTES: Final = 1024
+"""It grows to 1 MiB at most."""
 
 
 class _Method(NamedTuple):
@@ -98,11 +107,11 @@ class _Call:
                 return await method.behaviour(request, context)
             async for response in method.behaviour(request, context):
                 await context.write(response)
-        except ThrottlingQuotaExceededError as error:
+        except (InvalidRequestError, MessageSizeTooLargeError, ThrottlingQuotaExceededError) as error:
             await abort_with(context, error)
 
     async def _requests(self, context: Context) -> AsyncGenerator[Any]:
-        while (request := await context.read()) is not grpc.aio.EOF:
+        while (request := await read_next(context)) is not grpc.aio.EOF:
             yield request
             del request  # an idle stream must not keep its last one
             if self._request_bytes and not self._method.keeps_requests:
@@ -111,16 +120,56 @@ class _Call:
                 await self._connection.wait_for_turn()
 
     def decode(self, data: bytes) -> Any:
-        """:raises ThrottlingQuotaExceededError: the request does not fit into the share of its user"""
+        """Returns the request, or a coroutine for it if it is compressed.
+
+        :raises ThrottlingQuotaExceededError: the request does not fit into the share of its user
+        """
         size, connection = len(data), self._connection
         connection.message_bytes += size
         connection.overhead_bytes += size // _BYTES_PER_OVERHEAD_BYTE + _MESSAGE_OVERHEAD_BYTES
+        if not self._fits(size):
+            del data  # the traceback would keep it
+            raise self._no_room()
+        return self._decompress(data) if data.startswith(_COMPRESSED) and self._method.is_limited else self._parse(data)
+
+    async def _decompress(self, data: bytes) -> Any:
+        """Counts the request while it grows. Those of one user take turns, so they get no more time by being many."""
+        connection, stream, plain = self._connection, zlib.decompressobj(wbits=32 + zlib.MAX_WBITS), bytearray()
+        try:
+            async with self._memory.decompressing.setdefault(connection.user, asyncio.Lock()):
+                await connection.wait_for_turn()
+                time_slice = TimeSlice()
+                for start in range(0, len(data), _PIECE_BYTES):
+                    plain += stream.decompress(data[start : start + _PIECE_BYTES])
+                    if len(plain) > GRPC_MESSAGE_BYTES_MAX:
+                        raise MessageSizeTooLargeError(
+                            f"uncompressed, a request may have {GRPC_MESSAGE_BYTES_MAX} bytes"
+                        )
+                    if not self._fits(len(plain)):
+                        raise self._no_room()
+                    if stream.eof:
+                        await asyncio.sleep(0)  # the user's next request must not follow without a break
+                        return self._parse(bytes(plain))
+                    await time_slice.pause()
+            raise zlib.error("it ends early")
+        except zlib.error as error:
+            raise InvalidRequestError(f"the request cannot be decompressed: {error}") from None
+        finally:
+            del data, plain  # a traceback would keep them
+
+    def _fits(self, size: int) -> bool:
+        """Counts a request of this size, or returns False."""
         if size > SMALL_BYTES_MAX and size > self._request_bytes and self._method.is_limited and not self._has_ended:
-            if not self._memory.requests.take(connection, connection.user, size - self._request_bytes):
-                del data  # the traceback would keep it
-                held = f"the requests of {connection.user} take too much memory at this broker"
-                raise ThrottlingQuotaExceededError(f"nothing was done: {held}; try again when some have ended")
+            if not self._memory.requests.take(self._connection, self._connection.user, size - self._request_bytes):
+                return False
             self._request_bytes = size
+        return True
+
+    def _no_room(self) -> ThrottlingQuotaExceededError:
+        held = f"the requests of {self._connection.user} take too much memory at this broker"
+        return ThrottlingQuotaExceededError(f"nothing was done: {held}; try again when some have ended")
+
+    def _parse(self, data: bytes) -> Any:
         deserialize = self._method.handler.request_deserializer
         return data if deserialize is None else deserialize(data)
 

@@ -13,7 +13,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final
 
 from ...proto import broker_pb2
-from ...proto.errors import ErrorCode, InvalidRequestError, RequestTimedOutError, ThrottlingQuotaExceededError
+from ...proto.errors import (
+    ErrorCode,
+    InvalidRequestError,
+    MessageSizeTooLargeError,
+    RequestTimedOutError,
+    ThrottlingQuotaExceededError,
+)
 from ...transport.ended_calls import read
 from ..replication.partition_request import ProduceOutcome
 from ..security.sasl.exchange import LoginError
@@ -77,7 +83,12 @@ class ProduceStream:
                     else:
                         self._begin(request)
                     del request, admission  # an idle stream must not keep them
-        except (InvalidRequestError, RequestTimedOutError, ThrottlingQuotaExceededError) as error:
+        except (
+            InvalidRequestError,
+            MessageSizeTooLargeError,
+            RequestTimedOutError,
+            ThrottlingQuotaExceededError,
+        ) as error:
             self.error = (error.error_code, str(error))
         except LoginError:
             self.login_has_ended = True

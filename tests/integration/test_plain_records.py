@@ -69,6 +69,12 @@ def test_every_broker_writes_and_reads_every_partition(admin: Admin, clients: di
     assert [each.result().records[0].value for each in waiting] == [b"late"] * 3
 
 
+def test_a_request_may_be_compressed(admin: Admin, clients: dict[int, PlainClient]) -> None:
+    request = pb.PublishRequest(topic=new_topic(admin, 1), records=[pb.NewRecord(value=b"a" * 10_000)])
+    clients[1].stub.Publish(request, compression=grpc.Compression.Gzip, timeout=60)
+    assert [each.value for each in clients[2].read_all(request.topic, partition=0)] == [b"a" * 10_000]
+
+
 def test_read_committed_passes_over_aborted_records(
     plain_cluster: LocalCluster, admin: Admin, clients: dict[int, PlainClient]
 ) -> None:

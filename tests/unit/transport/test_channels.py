@@ -62,7 +62,7 @@ def test_every_channel_reaches_every_server(new_server: Callable[[], Any]) -> No
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.Deflate])
-def test_no_message_is_decompressed(compression: grpc.Compression) -> None:
+def test_grpc_itself_decompresses_no_message(compression: grpc.Compression) -> None:
     """Old versions of grpcio decompress a message completely before they check its size."""
     received: list[bytes] = []
     message = bytes(100_000)
@@ -89,7 +89,10 @@ def test_no_message_is_decompressed(compression: grpc.Compression) -> None:
         compressing = grpc.aio.server(compression=compression)
         servers = [channels.broker_server(), channels.controller_server()]
         try:
-            for server in servers:
+            async with grpc.aio.insecure_channel(await start(servers[0]), compression=compression) as channel:
+                assert not await is_decompressed(channel.unary_unary("/test.Test/Echo")(message, timeout=20))
+            assert len(received.pop()) < 1_000
+            for server in servers[1:]:
                 async with grpc.aio.insecure_channel(await start(server), compression=compression) as channel:
                     with pytest.raises(grpc.aio.AioRpcError) as refused:
                         await channel.unary_unary("/test.Test/Echo")(message, timeout=20)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import itertools
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -17,11 +18,12 @@ from harness.kafka_listener import soon
 from harness.virtual_loop import VirtualLoop, run_virtual
 from klamm.broker.listeners import GrpcLimits
 from klamm.broker.replication.large_responses import UNREAD_MS_MAX, LargeResponses
-from klamm.broker.rpc import client_memory, connection_watch
+from klamm.broker.rpc import client_memory, connection_watch, memory_guard
 from klamm.broker.rpc.client_memory import UNREAD_BYTES_MAX, GrpcMemory
 from klamm.broker.rpc.connection_watch import UNEXPLAINED_BYTES_MAX, ConnectionWatch, local_addresses
 from klamm.broker.rpc.memory_guard import MemoryGuard
 from klamm.broker.rpc.produce_stream import ProduceStream
+from klamm.proto import broker_pb2, records_pb2
 from klamm.proto.broker_pb2 import ProduceRequest, ProduceResponse
 from klamm.transport.channels import broker_server, client_channel, open_port
 
@@ -297,3 +299,59 @@ def test_a_user_with_many_unread_responses_waits_and_in_the_end_loses_its_slowes
         assert list(memory.expelled) == ["ipv4:127.0.0.1:1"]
 
     run_virtual(main)
+
+
+@pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.Deflate])
+def test_a_compressed_request_is_served_and_counts_with_its_full_size(compression: grpc.Compression) -> None:
+    async def test(served: Served) -> None:
+        channel, text = await served.exits.enter_async_context(plain_channel(served, compression)), b"a" * 2_000_000
+        assert await channel.unary_unary(ECHO)(text) == text
+        stream = channel.stream_stream(STREAM)(iter([text, b"a"]))
+        assert [each async for each in stream] == [b"", b""]
+        await soon(lambda: not served.memory.requests.total)
+        waiting = channel.unary_unary(WAIT)(text)
+        await soon(lambda: served.memory.requests.total == len(text))
+        assert served.memory.connections and all(c.message_bytes < 100_000 for c in served.memory.connections.values())
+        served.memory.requests.limit = 3 * len(text)
+        with pytest.raises(grpc.aio.AioRpcError, match="take too much memory"):
+            await channel.unary_unary(ECHO)(text)
+        waiting.cancel()
+
+    run(test)
+
+
+def plain_channel(served: Served, compression: grpc.Compression | None = None) -> Any:
+    return grpc.aio.insecure_channel(f"127.0.0.1:{served.port}", compression=compression)
+
+
+@pytest.mark.parametrize(
+    ("message", "code"),
+    [
+        (gzip.compress(bytes(10_001)), grpc.StatusCode.RESOURCE_EXHAUSTED),
+        (gzip.compress(bytes(10_000))[:-9], grpc.StatusCode.INVALID_ARGUMENT),
+        (b"\x1f is not gzip", grpc.StatusCode.INVALID_ARGUMENT),
+    ],
+    ids=["too large", "incomplete", "damaged"],
+)
+def test_what_cannot_be_decompressed_is_refused(
+    message: bytes, code: grpc.StatusCode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(memory_guard, "GRPC_MESSAGE_BYTES_MAX", 10_000)
+
+    async def test(served: Served) -> None:
+        channel = await served.channel()
+        assert await channel.unary_unary(ECHO)(message).code() is code
+        assert await channel.stream_stream(STREAM)(iter([message])).code() is code
+
+    run(test)
+
+
+def test_no_request_begins_like_a_compressed_one() -> None:
+    """Deflate begins with the tag of a number in field 15."""
+    for service in (
+        *broker_pb2.DESCRIPTOR.services_by_name.values(),
+        *records_pb2.DESCRIPTOR.services_by_name.values(),
+    ):
+        for method in service.methods:
+            field = method.input_type.fields_by_number.get(15)
+            assert field is None or field.type in (field.TYPE_STRING, field.TYPE_BYTES, field.TYPE_MESSAGE), method.name

@@ -6,6 +6,7 @@ import asyncio
 import gc
 import ssl
 import time
+import zlib
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
@@ -29,6 +30,7 @@ from klamm.broker.rpc.memory_guard import MemoryGuard
 from klamm.broker.rpc.service import BrokerService
 from klamm.broker.security.sasl.config import OAuthConfig, SaslConfig
 from klamm.broker.security.sasl.key_set import KeySet
+from klamm.client import Admin, NewTopic
 from klamm.client.admin import AsyncAdmin
 from klamm.client.consumer import Consumer
 from klamm.client.network.scram import ScramLogin
@@ -161,6 +163,33 @@ def test_the_sdk_logs_in_and_all_its_calls_have_a_user(mechanism: str, tmp_path:
     async def test(served: Served) -> None:
         await asyncio.to_thread(produce_and_read, served.address, **login_of(mechanism))
         assert set(served.seen) == {f"User:{USER}"}
+
+    run(tmp_path, SASL, test)
+
+
+@pytest.mark.slow
+def test_requests_are_decompressed_only_after_a_login(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    streams, begin = list[object](), zlib.decompressobj
+    monkeypatch.setattr(zlib, "decompressobj", lambda **options: streams.append(options) or begin(**options))  # type: ignore
+    kept = (each for each in channels.CLIENT_OPTIONS if "compression_enabled" not in each[0])
+    monkeypatch.setattr(channels, "CLIENT_OPTIONS", (*kept, ("grpc.default_compression_algorithm", 2)))
+
+    def use(address: str) -> None:
+        with Producer(bootstrap_servers=address, **login_of()) as producer:
+            producer.send("t", b"a" * 1_000).get(timeout=20)
+        assert len(streams) == 1
+        with Admin(bootstrap_servers=address, **login_of()) as admin:
+            admin.create_topics([NewTopic("a" * 200, 1, 1)])
+        assert len(streams) > 1
+
+    async def test(served: Served) -> None:
+        async with channels.client_channel(served.address) as channel:
+            for method in ("ProduceStream", "CreateTopics", "Login"):
+                assert (
+                    await channel.unary_unary(f"/klamm.v1.Broker/{method}")(bytes(1_000)).code() != grpc.StatusCode.OK
+                )
+        assert not streams
+        await asyncio.to_thread(use, served.address)
 
     run(tmp_path, SASL, test)
 
