@@ -1,5 +1,5 @@
-"""Finds out who sends a request: by Basic, a bearer token or a certificate. The brokers decide, and this module caches
-their answers.
+"""Finds out who sends a request: by Basic, a bearer token or a certificate. The brokers or a password file
+decide, and this module caches their answers.
 
 Only different guesses count as failed logins. So an application that repeats an old password does not lock out others
 at its address. The rate limit comes before the cache, which would otherwise tell a guesser which guess is right.
@@ -25,6 +25,7 @@ from ..transport.login_rate_limit import WINDOW_S, Attempt, LoginRateLimit
 from ..transport.shielding import shielded
 from .brokers import Brokers, Caller, Credentials, LoginRefusedError
 from .errors import Code, RegistryError
+from .password_file import PasswordFile
 
 logger = logging.getLogger(__name__)
 
@@ -41,8 +42,17 @@ _HOW: Final = "Log in as a user of the cluster: with Basic authentication, a bea
 class Logins:
     """Lives on one event loop. It keeps no passwords or tokens, only keyed hashes of them."""
 
-    def __init__(self, brokers: Brokers, cache_s: float, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self,
+        brokers: Brokers,
+        cache_s: float,
+        monotonic_s: Callable[[], float] = time.monotonic,
+        *,
+        users: PasswordFile | None = None,
+    ) -> None:
+        """With `users`, only they can log in."""
         self.failures = 0
+        self.users: Final = users
         self._brokers = brokers
         self._cache_s = cache_s
         self._now_s = monotonic_s
@@ -61,6 +71,8 @@ class Logins:
         not let in
         """
         if authorization is None and certificate is None:
+            if self.users is not None:
+                raise RegistryError(Code.UNAUTHORIZED, "Log in with Basic authentication")
             if self._brokers.needs_login:
                 raise RegistryError(Code.UNAUTHORIZED, _HOW)
             return Caller(ANONYMOUS, host)
@@ -75,6 +87,8 @@ class Logins:
         outcome = cached[0] if cached else await self._check_once(digest, credentials, attempt)
         if isinstance(outcome, str):
             raise RegistryError(Code.UNAUTHORIZED, outcome)
+        if self.users is not None and credentials.user not in self.users.with_role:
+            raise RegistryError(Code.FORBIDDEN, "This user has none of the roles in authentication.roles")
         return outcome
 
     async def _check_once(self, digest: bytes, credentials: Credentials, attempt: Attempt) -> Caller | str:
@@ -94,7 +108,7 @@ class Logins:
             delay_s = self._rate_limit.delay_s(attempt)
             outcome: Caller | str
             try:
-                outcome = Caller(await self._brokers.principal_of(credentials), attempt.address)
+                outcome = Caller(await self._principal_of(credentials), attempt.address)
             except LoginRefusedError as error:
                 outcome = str(error)
             except KafkaError as error:
@@ -109,6 +123,13 @@ class Logins:
             self._counted.pop(digest, None)
             self._outcomes[digest] = outcome, attempt.time_s + self._cache_s
         return outcome
+
+    async def _principal_of(self, credentials: Credentials) -> str:
+        if self.users is None:
+            return await self._brokers.principal_of(credentials)
+        if not self.users.accepts(credentials.user, credentials.password):
+            raise LoginRefusedError("The user or the password is wrong")
+        return f"User:{credentials.user}"
 
     def _note_failure(self, digest: bytes, credentials: Credentials, attempt: Attempt, why: str, is_new: bool) -> None:
         self._rate_limit.failed(attempt)

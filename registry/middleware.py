@@ -2,7 +2,7 @@
 
 A page in a browser can send requests to any address, also to loopback, and with a login that the browser remembers.
 It cannot read the responses, unless it has pointed its own name at the registry (DNS rebinding). So changes that come
-from a page are refused, and so are foreign names in requests without a login.
+from a page are refused, and so are foreign names in requests without a login. The operator can allow pages (CORS).
 """
 
 from __future__ import annotations
@@ -10,8 +10,11 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Final
 
+from starlette.datastructures import Headers
+from starlette.middleware.cors import CORSMiddleware
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -23,9 +26,11 @@ from .app import error_response
 from .errors import Code, RegistryError
 from .logins import Logins
 from .metrics import RequestMetrics
+from .settings import RegistrySettings
 
 CERTIFICATE: Final = "klamm.certificate"
 """The listener sets this key to the client's verified certificate."""
+_IS_ALLOWED_PAGE: Final = "klamm.is_allowed_page"
 _PORT: Final = re.compile(r":[0-9]*$")
 _HEADERS: Final = [(b"x-content-type-options", b"nosniff"), (b"cache-control", b"no-store")]
 _EXTRA_HEADERS: Final = {
@@ -45,6 +50,27 @@ def with_readiness(app: ASGIApp, not_ready: Callable[[], str | None]) -> ASGIApp
         await chosen(scope, receive, send)
 
     return serve
+
+
+def with_cors(app: ASGIApp, settings: RegistrySettings) -> ASGIApp:
+    """Lets the pages in `settings.origins` use the API. All others get no header for CORS, and change nothing.
+
+    Only a page that is named in full may use a login that the browser adds by itself. Some browsers show a certificate
+    even if the page may not use it, so then only such a page counts as allowed.
+    """
+    loose = [each for each in settings.origins if "*" in each or each == "null"]  # any page can give itself "null"
+    pattern = "|".join(re.escape(each).replace(r"\*", ".*") for each in loose) or None
+    cors = partial(CORSMiddleware, app, allow_methods=settings.page_methods, allow_headers=settings.page_headers)
+    named = cors(allow_origins=set(settings.origins).difference(loose), allow_credentials=True)
+    others = cors(allow_origins=loose, allow_origin_regex=pattern)
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        origin, choices = Headers(scope=scope).get("origin"), (named,) if scope.get(CERTIFICATE) else (named, others)
+        chosen = next((each for each in choices if origin and each.is_allowed_origin(origin)), None)
+        scope[_IS_ALLOWED_PAGE] = chosen is not None and scope["method"] in chosen.allow_methods
+        await (chosen or app)(scope, receive, send)
+
+    return serve if settings.origins else app
 
 
 class RequestMiddleware:
@@ -79,8 +105,8 @@ class RequestMiddleware:
         given, certificate = headers.get(b"authorization"), scope.get(CERTIFICATE)
         authorization = None if given is None else given.decode("latin-1")
         try:
-            if b"origin" in headers and scope["method"] not in ("GET", "HEAD"):
-                raise RegistryError(Code.FORBIDDEN, "Web pages may not change the registry; send no Origin header")
+            if b"origin" in headers and scope["method"] not in ("GET", "HEAD") and not scope.get(_IS_ALLOWED_PAGE):
+                raise RegistryError(Code.FORBIDDEN, "Web pages may do this only if access.control.allow.* lets them")
             host = scope["client"][0] if scope.get("client") else ""
             scope[CALLER] = None if logins is None else await logins.caller(authorization, certificate, host)
             has_login = logins is not None and bool(authorization or certificate)

@@ -34,7 +34,8 @@ from .listener import Listeners
 from .log import LogError, UnusableTopicError
 from .logins import Logins
 from .metrics import RequestMetrics, store_families
-from .middleware import RequestMiddleware, with_readiness
+from .middleware import RequestMiddleware, with_cors, with_readiness
+from .password_file import PasswordFile
 from .rights import ClusterAccess
 from .settings import RegistrySettings
 from .store import Store
@@ -71,7 +72,11 @@ class RegistryServer:
             settings = replace(settings, client={**settings.client, "client_id": f"{KIT_CLIENT_PREFIX}-registry"})
         self._settings = settings
         self._brokers = Brokers(settings.client, settings.password_mechanism)
-        self._logins = Logins(self._brokers, settings.cache_ms / 1000)
+        has_file = settings.authentication == "BASIC"
+        users = PasswordFile(settings.jaas_file, settings.realm, settings.roles) if has_file else None
+        for remark in users.remarks if users else ():
+            logger.warning("registry_password_file problem=%s", remark)
+        self._logins = Logins(self._brokers, settings.cache_ms / 1000, users=users)
         log = ClusterLog(settings.client, settings.topic, settings.replication_factor or -1)
         self._store = Store(
             log,
@@ -100,7 +105,7 @@ class RegistryServer:
         if self._agent is not None:
             await self._agent.start()
         app = self._app() if self._agent is None else self._agent.wrap(self._app())
-        self._listeners.serve(with_readiness(app, self.not_ready))
+        self._listeners.serve(with_cors(with_readiness(app, self.not_ready), self._settings))
         self._problem = None
         if not self._settings.is_open:
             self._tasks.append(asyncio.create_task(self._watch_brokers()))
@@ -131,7 +136,7 @@ class RegistryServer:
         limits = self._listeners.limits
         yield gauge("klamm_registry_connections", "Open connections of clients.", limits.connections.total)
         yield from budget_families([limits.connections, limits.requests, limits.responses])
-        yield counter("klamm_registry_failed_logins_total", "Logins that the cluster refused.", self._logins.failures)
+        yield counter("klamm_registry_failed_logins_total", "Logins that were refused.", self._logins.failures)
         yield from self._requests.families()
         yield from store_families(self._store)
 
@@ -142,7 +147,8 @@ class RegistryServer:
         return RequestMiddleware(api, self._logins_if_needed, names, self._requests)
 
     def _logins_if_needed(self) -> Logins | None:
-        return self._logins if self._brokers.is_secure and not self._settings.is_open else None
+        is_needed = self._brokers.is_secure or self._logins.users is not None
+        return self._logins if is_needed and not self._settings.is_open else None
 
     async def _load(self) -> None:
         """Waits as long as it takes for a cluster that may come up, but not for settings that are wrong."""
@@ -184,6 +190,8 @@ class RegistryServer:
 
     def _warn_of_open_listeners(self) -> None:
         is_open, tls = self._logins_if_needed() is None, self._settings.tls
+        if is_open and "*" in self._settings.origins:
+            logger.warning("registry_is_open_to_pages reason=any web page may use it through its visitor's browser")
         for url in self._listeners.urls:
             has_gate = url.scheme == "https" and tls is not None and tls.client_auth is ssl.CERT_REQUIRED
             if is_open and not has_gate and (self._brokers.is_secure or not url.address.is_loopback):

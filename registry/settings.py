@@ -31,6 +31,7 @@ from ..client.security import MECHANISMS, OAUTHBEARER, SECURITY_DEFAULTS, argume
 from ..cluster.process.monitoring.config import MonitoringConfig
 from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.config_file import read_properties
+from ..cluster.settings.jaas_keys import JAAS_FILE
 from ..cluster.settings.node_config import (
     Address,
     ConfigDefinition,
@@ -83,8 +84,12 @@ def _one_of(*allowed: str) -> Any:
     return parse
 
 
+def _parse_list(text: str) -> tuple[str, ...]:
+    return tuple(name.strip() for name in text.split(",") if name.strip())
+
+
 def _parse_names(text: str) -> tuple[str, ...]:
-    return tuple(name.strip().lower() for name in text.split(",") if name.strip())
+    return _parse_list(text.lower())
 
 
 def _parse_networks(text: str) -> tuple[str, ...]:
@@ -108,12 +113,26 @@ class RegistrySettings:
     compatibility: str = setting(
         "schema.compatibility.level", DEFAULT_LEVEL, _one_of(*LEVELS), "The level until the API sets one."
     )
-    is_open: bool = setting(
+    authentication: str = setting(
         "authentication.method",
         "CLUSTER",
-        _one_of("CLUSTER", "NONE"),
-        "CLUSTER: clients need logins and rights if the cluster's clients do. NONE: everybody may do everything.",
-        convert=lambda method: method == "NONE",
+        _one_of("CLUSTER", "BASIC", "NONE"),
+        "CLUSTER: clients need logins and rights if the cluster's clients do. BASIC: they log in as users of a "
+        "password file. NONE: everybody may do everything.",
+    )
+    jaas_file: str | None = setting(
+        JAAS_FILE, None, parse_text, "For BASIC: the JAAS file that names the password file."
+    )
+    realm: str = setting("authentication.realm", "", str, "For BASIC: the section of that file.")
+    roles: tuple[str, ...] = setting("authentication.roles", ("*",), _parse_list, "For BASIC: users need one of them.")
+    origins: tuple[str, ...] = setting(
+        "access.control.allow.origin", tuple[str, ...](), _parse_names, "The web pages that may use the API (CORS)."
+    )
+    page_methods: tuple[str, ...] = setting(
+        "access.control.allow.methods", ("GET", "POST", "HEAD"), lambda text: _parse_list(text.upper()), "For them."
+    )
+    page_headers: tuple[str, ...] = setting(
+        "access.control.allow.headers", ("X-Requested-With",), _parse_list, "Besides Accept and Content-Type."
     )
     password_mechanism: str | None = setting(
         "authentication.sasl.mechanism",
@@ -153,6 +172,11 @@ class RegistrySettings:
     # The code that runs a node's process asks for these two. Instances need no ids, and do not talk to each other.
     node_id: int = 1
     network: NodeNetwork = field(default_factory=NodeNetwork)
+
+    @property
+    def is_open(self) -> bool:
+        """True if everybody may do everything, even on a secure cluster."""
+        return self.authentication == "NONE"
 
     @classmethod
     def load(cls, path: Path | None, overrides: Mapping[str, str] | None = None) -> RegistrySettings:

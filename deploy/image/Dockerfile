@@ -38,6 +38,11 @@ RUN python3 -m venv /opt/klamm \
  && rm -rf /opt/klamm/lib/python3*/site-packages/*/tests
 
 FROM ${BASE}
+# Health checks in compose files call these. For a build without apt or without a network, set it to nothing.
+ARG KLAMM_TOOLS="curl wget"
+RUN missing="$(for tool in $KLAMM_TOOLS; do command -v $tool >/dev/null || echo $tool; done)" \
+ && { [ -z "$missing" ] || { apt-get update && apt-get install --yes --no-install-recommends $missing \
+      && rm -rf /var/lib/apt/lists/*; }; }
 # The user and the folders of the images of Kafka.
 # Programs such as testcontainers edit the scripts in /etc/confluent.
 RUN useradd --uid 1000 --create-home appuser \

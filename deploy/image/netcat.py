@@ -1,7 +1,7 @@
 """`nc` as a client of TCP: health checks ask with `nc -z HOST PORT` whether a port is open. Exit code 0 or 1.
 
-Debian's netcat-openbsd does not fit: it would tie the image to a base with apt and to a build with a network, and it
-refuses `-w 2s`. This script imports nothing of Klamm, so that it starts quickly.
+Debian's netcat-openbsd does not fit: it refuses `-w 2s`. This script imports nothing of Klamm, so that it starts
+quickly.
 """
 
 import argparse

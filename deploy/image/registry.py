@@ -14,12 +14,17 @@ import threading
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from ...client.network.kafka_port import grpc_addresses
 from ...client.structs import BrokerAddress
 from ...cluster.process.node_main import NEEDS_A_HUMAN, STOPPED, run_process
+from ...cluster.security.jaas import modules_text, parse_sections
 from ...cluster.settings.config_errors import ConfigErrors
+from ...cluster.settings.config_file import read_text
+from ...cluster.settings.jaas_keys import JAAS_CONFIG, JAAS_FILE
 from ...cluster.settings.node_config import Address, parse_address
 from ...proto.errors import KafkaConfigurationError
 from ...registry.__main__ import run
@@ -70,6 +75,8 @@ def _from_java(variables: RegistryVariables) -> dict[str, str]:
     mechanism = variables.properties.get("kafkastore.sasl.mechanism", "GSSAPI")
     java = ClientSettings((), variables.of_javas_client | {"security.protocol": protocol, "sasl.mechanism": mechanism})
     found: dict[str, str] = {}
+    if java.protocol.startswith("SASL") and JAAS_FILE in variables.properties:
+        java = replace(java, properties=_client_section(variables.properties[JAAS_FILE]) | dict(java.properties))
     if "sasl.jaas.config" in java.properties and (login := java.login()):
         found |= {"sasl.plain.username": login.user, "sasl.plain.password": login.password}
     if java.protocol.endswith("SSL"):
@@ -82,12 +89,21 @@ def _from_java(variables: RegistryVariables) -> dict[str, str]:
     return {f"kafkastore.{key}": value for key, value in found.items()}
 
 
+def _client_section(path: str) -> dict[str, str]:
+    """The login for the brokers in a JAAS file, as a setting of Java's client. Empty if there is none."""
+    with suppress(KafkaConfigurationError, KeyError, ValueError):  # the client says what it lacks
+        return {JAAS_CONFIG: modules_text(parse_sections(read_text(Path(path)))["KafkaClient"])}
+    return {}
+
+
 def _is_open_by_accident(settings: RegistrySettings) -> bool:
     """True if the registry would bypass the node's protection. A node trusts its own container, and a registry without
     a login would pass that trust on to the network.
     """
     is_private = all(each.address.is_loopback for each in settings.listeners)
-    return settings.client["security_protocol"] == "PLAINTEXT" and not settings.is_open and not is_private
+    return (
+        settings.client["security_protocol"] == "PLAINTEXT" and settings.authentication == "CLUSTER" and not is_private
+    )
 
 
 class RegistryBesideNode:

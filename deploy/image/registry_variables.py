@@ -11,15 +11,18 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from ...cluster.settings.jaas_keys import JAAS_FILE
 from ...cluster.settings.setting import keys_of
 from ...cluster.settings.tls_keys import TlsConfig
 from ...proto.errors import KafkaConfigurationError
 from ...registry.settings import RegistrySettings, client_argument
 from .environment import HTTP_PORT, log_level_of, setting_name, unescaped
+from .security_variables import jaas_file_in
 
 PREFIX: Final = "SCHEMA_REGISTRY_"
 SERVERS: Final = f"{PREFIX}KAFKASTORE_BOOTSTRAP_SERVERS"
 _LOG_LEVEL: Final = f"{PREFIX}LOG4J_ROOT_LOGLEVEL"
+_OPTIONS: Final = (f"{PREFIX}OPTS", f"{PREFIX}JMX_OPTS", f"{PREFIX}JVM_PERFORMANCE_OPTS", "JAVA_TOOL_OPTIONS")
 _STORE: Final = "kafkastore."
 _TLS_KEYS: Final = frozenset(key.name for key in keys_of(TlsConfig))
 _KEYS: Final = _TLS_KEYS | {"http.listener", *(key.name for key in keys_of(RegistrySettings))}
@@ -56,15 +59,18 @@ def registry_variables(environment: Mapping[str, str]) -> RegistryVariables:
     log_level = log_level_of(_LOG_LEVEL, given.pop(_LOG_LEVEL, ""), remarks)
     has_tls = "https://" in given.get(f"{PREFIX}LISTENERS", "").lower()
     properties = {"listeners": "http://0.0.0.0:8081", "http.listener": f"0.0.0.0:{HTTP_PORT}"}
+    if path := jaas_file_in(environment, _OPTIONS):
+        properties[JAAS_FILE] = path
+        given.pop(_OPTIONS[0], None)
     of_java = {}
     for variable, text in sorted(given.items()):
         key = setting_name(variable.removeprefix(PREFIX)).removeprefix("schema.registry.")
         key = _OTHER_NAMES.get(key, key)
         value = text.strip() if key.endswith("sasl.plain.password") else unescaped(variable, text)
-        if _PROTECTS.fullmatch(key) or (key == "authentication.method" and value.upper() in ("BASIC", "BEARER")):
+        if _PROTECTS.fullmatch(key) or (key == "authentication.method" and value.upper() == "BEARER"):
             raise KafkaConfigurationError(
-                f"{variable}: remove it. Klamm's registry has the users and ACLs of its cluster, and is open to all "
-                "if the cluster is (docs/operations/registry.md)"
+                f"{variable}: remove it. Klamm's registry has the users and ACLs of its cluster, or a password file, "
+                "and is open to all without these (docs/operations/registry.md)"
             )
         if _OF_JAVAS_CLIENT.fullmatch(key):
             of_java[key.removeprefix(_STORE)] = value

@@ -10,7 +10,7 @@ A setting that is given directly takes precedence over what Bitnami's variables 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -87,13 +87,19 @@ def translate_security(
     for store, key in _PASSWORDS.items():
         if name := environment.get(f"KAFKA_SSL_{store}_CREDENTIALS", "").strip():
             found.setdefault(key, files.read(f"{SECRETS_FOLDER}/{name}").strip())
-    if paths := _JAAS_OPTION.findall(" ".join(environment.get(name, "") for name in reversed(_OPTIONS))):
-        found.setdefault(JAAS_FILE, paths[-1])
+    if path := jaas_file_in(environment, _OPTIONS):
+        found.setdefault(JAAS_FILE, path)
     if not _is_for_bitnami(environment):
         return ()
     bitnami = _Bitnami(found, _with_newer_names(environment), files, remarks)
     bitnami.translate_tls()
     return bitnami.translate_sasl()
+
+
+def jaas_file_in(environment: Mapping[str, str], names: Sequence[str]) -> str | None:
+    """The JAAS file that these variables give to Java. The first of them takes precedence."""
+    paths: list[str] = _JAAS_OPTION.findall(" ".join(environment.get(name, "") for name in reversed(names)))
+    return paths[-1] if paths else None
 
 
 def _with_newer_names(environment: Mapping[str, str]) -> Mapping[str, str]:

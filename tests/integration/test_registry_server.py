@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -279,3 +279,23 @@ def test_it_waits_for_a_cluster_says_so_and_can_be_stopped(tmp_path: Path) -> No
         with started(tmp_path, f"klamm registry --config file --port 0 --bootstrap-servers {servers}") as process:
             assert process.stdout is not None
             assert re.match(f"STARTING waiting for the cluster: .*{servers}", process.stdout.readline())
+
+
+def test_users_of_a_password_file_have_the_rights_of_their_names_also_from_a_page(setup: Setup, tmp_path: Path) -> None:
+    in_cluster, page = setup.user("in-cluster", "write", topic="notes"), "https://ui.example.com"
+    setup.shell("klamm acls add --allow-principal User:in-file --topic notes --operation Write")
+    (tmp_path / "users").write_text(f"in-file: {PASSWORD},dev\nno-rights: {PASSWORD},dev")
+    (tmp_path / "jaas").write_text(
+        'Users { org.eclipse.jetty.jaas.spi.PropertyFileLoginModule required file="users"; };'
+    )
+    shutil.copy(setup.folder / "clients.pem", tmp_path)
+    (tmp_path / "file").write_text(
+        f"{(setup.folder / 'registry.properties').read_text()}\nauthentication.method=BASIC\n"
+        f"authentication.realm=Users\njava.security.auth.login.config=jaas\naccess.control.allow.origin={page}"
+    )
+    with started(tmp_path, "klamm registry --config file") as process:
+        assert process.stdout is not None
+        other = replace(setup, url=re.findall(r"url=(\S+)", process.stdout.readline())[0])
+        for user, status in (("in-file", 200), ("no-rights", 403), (in_cluster, 401), (None, 401)):
+            response = other.ask(user, "POST /subjects/notes-value/versions", {"schema": avro("a")}, Origin=page)
+            assert (response.status_code, response.headers["Access-Control-Allow-Origin"]) == (status, page)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import socket
 import time
+from base64 import b64encode
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
@@ -39,6 +40,8 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
         service = commands.add_parser(name)
         service.add_argument("host")
         service.add_argument("port", type=int)
+        service.add_argument("--username")
+        service.add_argument("--password", default="")
         service.set_defaults(wait=lambda given: _wait(_get_page, given), page=page)
     for command in commands.choices.values():
         command.add_argument("timeout", type=int)
@@ -80,7 +83,8 @@ def _open_port(given: argparse.Namespace) -> None:
 
 def _get_page(given: argparse.Namespace) -> None:
     with closing(HTTPConnection(given.host, given.port, timeout=_RESPONSE_S)) as connection:
-        connection.request("GET", given.page)
+        login = b64encode(f"{given.username}:{given.password}".encode()).decode()
+        connection.request("GET", given.page, headers={"Authorization": f"Basic {login}"} if given.username else {})
         status = connection.getresponse().status
     if status // 100 != 2:
         raise HTTPException(f"{given.page} answers with {status}")

@@ -1,5 +1,6 @@
 """A base image for tests, made from the packages that this Debian machine has: no registry is asked, and it takes
-seconds. It has what python:slim has: a shell with its tools, and Python with venv.
+seconds. It has what python:slim has: a shell with its tools, and Python with venv. It also has the tools that the
+Dockerfile would fetch with apt.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import Final, NamedTuple
 
 PACKAGES: Final = (
     *("base-passwd", "bash", "coreutils", "dash", "findutils", "grep", "hostname", "libc-bin", "passwd", "sed"),
-    *("ca-certificates", "libstdc++6", "python3", "python3-venv"),
+    *("ca-certificates", "curl", "wget", "libstdc++6", "python3", "python3-venv"),
 )
 COMPILER_PACKAGES: Final = ("gcc", "libc6-dev", "python3-dev")
 """What the Dockerfile would fetch with apt for its build stage."""

@@ -120,6 +120,8 @@ def check_tools(node: Container) -> None:
     assert node.exec_run("nc -z localhost 2181").exit_code == 1
     page = node.exec_run(["sh", "-c", r"printf 'GET /readyz HTTP/1.0\r\n\r\n' | nc -w 60 localhost 9404"]).output
     assert b" 200 " in page
+    for tool in ("curl --fail", "wget -O-"):
+        assert node.exec_run(f"{tool} http://localhost:9404/readyz").exit_code == 0
 
 
 def wait_until_ready(node: Container, times: int = 1) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -14,7 +15,9 @@ from klamm.registry.brokers import Credentials, LoginRefusedError
 from klamm.registry.errors import RegistryError
 from klamm.registry.logins import _CHECKS_AT_ONCE_MAX, Logins
 from klamm.registry.metrics import RequestMetrics
-from klamm.registry.middleware import RequestMiddleware
+from klamm.registry.middleware import CERTIFICATE, RequestMiddleware, with_cors
+from klamm.registry.password_file import PasswordFile
+from klamm.registry.settings import RegistrySettings
 from klamm.transport.login_rate_limit import (
     DELAY_S_MAX,
     FAILURES_PER_ADDRESS_MAX,
@@ -163,3 +166,92 @@ def test_web_sites_are_kept_out(method: str, headers: dict[str, str], status: in
             return (await client.request(method, "http://localhost/subjects", headers=headers)).status_code
 
     assert asyncio.run(ask()) == status
+
+
+PAGE = "http://ui.example.com"
+
+
+@pytest.mark.parametrize(
+    ("allowed", "method", "certificate", "status", "origin", "has_credentials"),
+    [
+        (PAGE, "POST", None, 200, PAGE, True),
+        (PAGE, "OPTIONS", None, 200, PAGE, True),
+        (PAGE, "DELETE", None, 403, PAGE, True),
+        (f"*,{PAGE}", "POST", b"shown", 200, PAGE, True),
+        ("*", "POST", None, 200, "*", False),
+        ("*", "OPTIONS", None, 200, "*", False),
+        ("*", "POST", b"shown", 403, None, False),
+        ("*", "GET", b"shown", 200, None, False),
+        ("http://*.example.com", "POST", None, 200, PAGE, False),
+        ("http://*.example,http://ui.example", "POST", None, 403, None, False),
+        ("http://other.example.com", "OPTIONS", None, 403, None, False),
+        ("", "GET", None, 200, None, False),
+    ],
+)
+def test_only_allowed_pages_get_cors(
+    allowed: str, method: str, certificate: bytes | None, status: int, origin: str | None, has_credentials: bool
+) -> None:
+    settings = RegistrySettings.from_properties({"bootstrap.servers": "a:1", "access.control.allow.origin": allowed})
+    app = with_cors(RequestMiddleware(Response(), lambda: None, [], RequestMetrics()), settings)
+
+    async def listener(scope: Any, *rest: Any) -> None:
+        await app(scope | {CERTIFICATE: certificate}, *rest)
+
+    async def ask() -> httpx.Response:
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(listener)) as client:
+            headers = {"Origin": PAGE, "Access-Control-Request-Method": "POST"}
+            return await client.request(method, "http://localhost/subjects", headers=headers)
+
+    response = asyncio.run(ask())
+    assert (response.status_code, response.headers.get("Access-Control-Allow-Origin")) == (status, origin)
+    assert ("Access-Control-Allow-Credentials" in response.headers) == has_credentials
+
+
+def with_file(folder: Path, lines: str, roles: str = "admin", realm: str = "Registry") -> Cluster:
+    (folder / "users").write_text(lines)
+    module = f'org.eclipse.jetty.jaas.spi.PropertyFileLoginModule required file="{folder}/users";'
+    (folder / "jaas").write_text(f"Registry {{ {module} }}; Ldap {{ LdapLoginModule required; {module} }};")
+    cluster: Any = Cluster()
+    cluster.needs_login = False
+    users = PasswordFile(str(folder / "jaas"), realm, roles.split(","))
+    cluster.logins = Logins(cluster, 10, lambda: cluster.now_s, users=users)
+    return cluster  # type: ignore[no-any-return]
+
+
+@pytest.mark.parametrize(
+    ("entry", "password"),
+    [
+        ("letmein", "letmein"),
+        ("MD5", "MD5"),
+        ("OBF:1w8t1tvf1w261w8v1w1c1tvn1w8x", "letmein"),
+        ("OBF:U12n8U0wjn", "ä"),
+        ("MD5:0D107D09F5BBE40CADE3DE5C71E9E9B7", "letmein"),
+        ("MD:SHA-1:b7a875fc1ea228b9061041b7cec4bd3c52ab3ce3", "letmein"),
+        ("CRYPT:anPmwQBRmPHmI", "letmein"),
+    ],
+)
+def test_a_password_file_takes_the_place_of_the_cluster(entry: str, password: str, tmp_path: Path) -> None:
+    cluster = with_file(tmp_path, f"ann: {entry}, reader, admin\n")
+    assert cluster.statuses(password, "right", f"x{entry}") == [200, 401, 401]
+    assert (cluster.statuses(password, user="bob"), cluster.checks) == ([401], 0)
+    assert cluster.statuses(*guesses(20)).count(429) >= 10
+    for header, certificate in ((None, None), (None, b"shown"), ("Bearer token", None)):
+        with pytest.raises(RegistryError):
+            asyncio.run(cluster.logins.caller(header, certificate, "10.0.0.2"))
+
+
+@pytest.mark.parametrize(
+    ("entry", "roles", "status"),
+    [("a,reader", "admin", 403), ("a", "*", 403), ("a,", "*", 403), ("a,reader", "*", 200), ("a", "**", 200)],
+)
+def test_a_user_of_the_file_needs_a_role(entry: str, roles: str, status: int, tmp_path: Path) -> None:
+    assert with_file(tmp_path, f"ann={entry}", roles).statuses("a") == [status]
+
+
+@pytest.mark.parametrize(
+    ("entry", "realm"),
+    [("a", "Other"), ("a", "Ldap"), *((each, "Registry") for each in ("MD5:ab", "MD:ROT:ab", "OBF:!", "CRYPT:"))],
+)
+def test_what_cannot_be_checked_lets_nobody_in(entry: str, realm: str, tmp_path: Path) -> None:
+    cluster = with_file(tmp_path, f"ann={entry},admin", realm=realm)
+    assert cluster.statuses(entry) == [401] and cluster.logins.users and cluster.logins.users.remarks

@@ -62,7 +62,7 @@ def test_older_names_count_and_unknown_variables_are_logged_without_their_values
 @pytest.mark.parametrize(
     ("variables", "said"),
     [
-        ({"AUTHENTICATION_METHOD": "BASIC"}, "users and ACLs of its cluster"),
+        ({"AUTHENTICATION_METHOD": "BEARER"}, "users and ACLs of its cluster"),
         ({"SCHEMA_REGISTRY_SCHEMA_REGISTRY_RESOURCE_EXTENSION_CLASS": "Security"}, "users and ACLs of its cluster"),
         ({SERVERS: "", "KAFKASTORE_CONNECTION_URL": "zookeeper:2181"}, "no ZooKeeper"),
         ({SERVERS: "SASL_SSL://broker:9093"}, "GRPC://HOST:9192"),
@@ -131,5 +131,16 @@ def test_a_registry_beside_a_protected_node_is_open_only_on_request() -> None:
     login = {"KAFKASTORE_SASL_PLAIN_USERNAME": "registry", "KAFKASTORE_SASL_PLAIN_PASSWORD": "secret"}
     assert beside("SASL_PLAINTEXT", KAFKASTORE_SECURITY_PROTOCOL="SASL_PLAINTEXT", **login)
     assert beside("SASL_PLAINTEXT", AUTHENTICATION_METHOD="NONE")
+    assert beside("SASL_PLAINTEXT", AUTHENTICATION_METHOD="BASIC")
     assert beside("SASL_PLAINTEXT", LISTENERS="http://127.0.0.1:8081")
     assert beside("PLAINTEXT")
+
+
+def test_the_jaas_file_of_javas_options_has_the_password_file_and_the_own_login(tmp_path: Path) -> None:
+    (jaas := tmp_path / "jaas").write_text('KafkaClient { PlainLoginModule required username="ann" password="b"; };')
+    settings = settings_of(
+        OPTS=f"-Xmx1g -Djava.security.auth.login.config={jaas}",
+        KAFKASTORE_SECURITY_PROTOCOL="SASL_PLAINTEXT",
+        KAFKASTORE_SASL_MECHANISM="PLAIN",
+    )
+    assert (settings.jaas_file, settings.client["sasl_plain_username"], settings.remarks) == (str(jaas), "ann", ())
