@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from ..cluster.process.monitoring.config import HTTP_LISTENER, MonitoringConfig
-from ..cluster.security.authorization import Authorization
+from ..cluster.security.authorization import Authorization, authorization_remarks
 from ..cluster.settings.cluster_wide import OF_A_BROKER, ClusterWideConfig, given_texts
 from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.config_file import read_properties
@@ -358,7 +358,6 @@ class BrokerConfig:
         errors = errors or ConfigErrors()
         translation = from_kafka(without_process_roles(properties, "klamm.broker"), frozenset({"broker"}), errors)
         properties = declared_only(translation.properties, BROKER_DEFINITION, errors)
-        remarks = errors.take_remarks()
         values = BROKER_DEFINITION.resolve(properties, errors)
         topic_defaults = _topic_defaults(properties, errors)
         groups = errors.result(lambda: GroupConfig.from_values(values))
@@ -392,8 +391,8 @@ class BrokerConfig:
             properties=properties,
             remarks=(
                 *translation.remarks,
-                *remarks,
-                *build(Authorization, values).remarks,
+                *errors.take_remarks(),
+                *authorization_remarks(values),
                 *of_listeners,
                 *_batch_size_remarks(topic_defaults),
                 *open_network_remarks(network, NodeRole.BROKER, (nodes or grpc).listen),

@@ -173,12 +173,18 @@ def with_settings(static: BrokerConfig, settings: Mapping[str, str]) -> BrokerCo
     kafka = config.kafka
     if _PER_IP in settings and kafka is not None and not (kafka.connections_per_ip_max or kafka.per_ip_overrides):
         raise KafkaConfigurationError(f"{_PER_IP}=0 would lock out all clients; set {_PER_IP}.overrides, too")
+    if closed := _closed(config) - _closed(static):
+        raise KafkaConfigurationError(f"with these settings, {min(closed)}")
     if config.grpc_security.without_stores() != static.grpc_security.without_stores():
         raise KafkaConfigurationError(
             f"of the listener {GRPC_LISTENER}, only the key store and the trust store can change without a restart; to "
             "change another listener alone, write listener.name.<name>. before the setting"
         )
     return config
+
+
+def _closed(config: BrokerConfig) -> set[str]:
+    return {line for each in (config.kafka.listeners if config.kafka else ()) for line in each.security.closed}
 
 
 def _check_effect(static: BrokerConfig, name: str, value: str) -> None:

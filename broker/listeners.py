@@ -14,8 +14,9 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Final
 
 from ..cluster.security.principal_rules import DEFAULT_RULES, PrincipalRule
-from ..cluster.settings.config_errors import ConfigErrors
+from ..cluster.settings.config_errors import PROTECTS_NOTHING, ConfigErrors
 from ..cluster.settings.kafka_properties import PROTOCOL_MAP
+from ..cluster.settings.nearest_name import with_nearest_names
 from ..cluster.settings.node_config import Address, ConfigDefinition, ConfigValues, parse_int
 from ..cluster.settings.node_network_keys import NodeNetworkConfig
 from ..cluster.settings.node_protection_keys import PROTOCOL, prefix_of
@@ -26,12 +27,15 @@ from ..cluster.settings.tls_keys import (
     KEYSTORE_LOCATION,
     PrincipalConfig,
     TlsConfig,
+    UnusableTlsError,
     tls_config,
 )
+from ..cluster.settings.unknown_keys import warn
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork
+from ..transport.node_protection import stores_for_nobody
 from ..transport.tls.certificates import TlsFiles
 from .host_limits import OVERRIDES, limits_by_address, parse_overrides
 from .security.sasl.config import ENABLED_MECHANISMS, MECHANISMS, MechanismConfig, OAuthConfig, SaslConfig, sasl_config
@@ -56,6 +60,7 @@ class ListenerSecurity:
     _: KW_ONLY
     principal_rules: tuple[PrincipalRule, ...] = derived_from(PrincipalConfig, default_factory=lambda: DEFAULT_RULES)
     sasl: SaslConfig | None = derived_from(SaslConfig, default_factory=lambda: None)
+    closed: tuple[str, ...] = ()  # what it refuses because a setting cannot be honoured, a line each
 
     def without_stores(self) -> ListenerSecurity:
         """Returns these settings without the key store and the trust store, to compare them."""
@@ -161,6 +166,9 @@ class KafkaConfig:
 _LIMITS_OF_ONE_LISTENER: Final = ("connection_rate_max", "connections_max")
 _OF_ONE_LISTENER: Final = ConfigDefinition(keys_of(ListenerSecurity), role="broker")
 _OF_ONE_MECHANISM: Final = frozenset(key.name for key in (*keys_of(MechanismConfig), *keys_of(OAuthConfig)))
+_AFTER_PREFIX: Final = frozenset(
+    (*_OF_ONE_LISTENER.keys, *(key_of(KafkaConfig, name).name for name in _LIMITS_OF_ONE_LISTENER))
+) | {f"{mechanism.lower()}.{key}" for mechanism in MECHANISMS for key in _OF_ONE_MECHANISM}
 
 
 def read_listeners(
@@ -182,7 +190,7 @@ def read_listeners(
         raise KafkaConfigurationError(f"listeners: add {GRPC_LISTENER}://host:port; brokers use it for replication")
     for message in _advertised_errors(advertised, listeners, controllers):
         errors.add(message)
-    special = _special_properties(properties, listeners, remarks)
+    special = _special_properties(properties, listeners, remarks, errors)
     protocols = _protocols([name for name in listeners if name != NODES_LISTENER], protocol_map)
     remarks += _unused(properties, protocols)
     for name, protocol in protocols.items():
@@ -194,6 +202,8 @@ def read_listeners(
             security = ListenerSecurity()
             if name in protocols:
                 security = _security(name, protocols[name], properties, special[name])
+            for line in security.closed:
+                warn(line, properties, errors)
             found[name] = ListenerConfig(address, advertised.get(name), name, security, **limits)
     return found
 
@@ -292,7 +302,7 @@ def _unreachable_address_message(name: str, listeners: Mapping[str, Address], co
 
 
 def _special_properties(
-    properties: Mapping[str, str], listeners: Iterable[str], remarks: list[str]
+    properties: Mapping[str, str], listeners: Iterable[str], remarks: list[str], errors: ConfigErrors
 ) -> dict[str, dict[str, str]]:
     """What the file sets for one listener alone: name of the listener, setting, value."""
     special: dict[str, dict[str, str]] = {name: {} for name in listeners}
@@ -308,6 +318,9 @@ def _special_properties(
             raise KafkaConfigurationError(f"{key}: for {NODES_LISTENER} there are only {', '.join(sorted(_OF_NODES))}")
         if not name or _is_of_unknown_mechanism(own):
             idle.append(key)
+        elif own not in _AFTER_PREFIX:
+            shown = with_nearest_names([own], _AFTER_PREFIX)
+            warn(f"listener {name} has no such setting, so this {PROTECTS_NOTHING}: {shown}", properties, errors)
         else:
             special[name][own] = value
     if idle:
@@ -378,34 +391,22 @@ def _security(name: str, protocol: str, properties: Mapping[str, str], special: 
     own = {
         key: value for key, value in special.items() if not key.startswith(tuple(f"{m.lower()}." for m in MECHANISMS))
     }
+    tls, sasl, closed = None, None, list[str]()
     try:
         values = _OF_ONE_LISTENER.resolve(general | own)
-        return build(
-            ListenerSecurity,
-            values,
-            tls=tls_config(values) if has_tls else None,
-            principal_rules=view(PrincipalConfig, values).rules,
-            sasl=(
-                sasl_config(
-                    values,
-                    {mechanism: _resolve_mechanism(general | own, more) for mechanism, more in of_mechanisms.items()},
-                    has_tls=has_tls,
-                    is_for_kafka=name != GRPC_LISTENER,
-                )
-                if has_sasl
-                else None
-            ),
-        )
+        try:
+            tls = tls_config(values) if has_tls else None
+        except UnusableTlsError as error:
+            closed.append(f"refuses all clients: {error}")
+            tls = TlsConfig(stores_for_nobody(), ssl.CERT_REQUIRED)
+        if has_sasl:
+            resolved = {each: _OF_ONE_LISTENER.resolve(general | own | more) for each, more in of_mechanisms.items()}
+            sasl = sasl_config(values, resolved, closed, has_tls=has_tls, is_for_kafka=name != GRPC_LISTENER)
     except KafkaConfigurationError as error:
         raise KafkaConfigurationError(f"listener {name} ({protocol}): {error}") from None
+    lines = tuple(f"listener {name} ({protocol}) {line}" for line in closed)
+    return ListenerSecurity(tls, principal_rules=view(PrincipalConfig, values).rules, sasl=sasl, closed=lines)
 
 
 def _without_prefix(properties: Mapping[str, str], prefix: str) -> dict[str, str]:
     return {key.removeprefix(prefix): value for key, value in properties.items() if key.startswith(prefix)}
-
-
-def _resolve_mechanism(properties: Mapping[str, str], special: Mapping[str, str]) -> ConfigValues:
-    for key in special:
-        if key not in _OF_ONE_MECHANISM:
-            raise KafkaConfigurationError(f"{key}: this cannot be set for a single mechanism")
-    return _OF_ONE_LISTENER.resolve({**properties, **special})

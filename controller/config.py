@@ -10,7 +10,7 @@ from typing import Final
 
 from ..cluster.clock_comparison import SKEW_MAX_MS
 from ..cluster.process.monitoring.config import MonitoringConfig
-from ..cluster.security.authorization import Authorization
+from ..cluster.security.authorization import Authorization, authorization_remarks
 from ..cluster.settings.cluster_wide import OF_A_CONTROLLER, ControllersClusterWideConfig, given_texts
 from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.config_file import read_properties
@@ -267,7 +267,7 @@ class ControllerConfig:
             remarks=(
                 *remarks,
                 *_even_quorum_remarks(len(given.voters)),
-                *build(Authorization, values).remarks,
+                *authorization_remarks(values),
                 *open_network_remarks(network, NodeRole.CONTROLLER, listen),
             ),
         )

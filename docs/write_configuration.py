@@ -177,7 +177,7 @@ def _fates(fates: Mapping[str, Fate]) -> str:
     rows = ["| setting | in Klamm | why, or what to do |", "| --- | --- | --- |"]
     for name, fate in sorted(fates.items()):
         if isinstance(fate, Refused):
-            unless = f" unless it is `{fate.harmless}`" if fate.harmless else ""
+            unless = f" unless it is `{'` or `'.join(fate.harmless.split())}`" if fate.harmless else ""
             rows.append(f"| `{name}` | **refused**{unless} | {fate.advice} |")
         else:
             rows.append(f"| `{name}` | honoured | |" if fate is None else f"| `{name}` | no effect | {fate.reason} |")

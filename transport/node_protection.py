@@ -94,6 +94,11 @@ def without_authority(tokens: tuple[str, ...]) -> NodeProtection:
     )
 
 
+def stores_for_nobody() -> TlsFiles:
+    """Stores for a listener that has to stay closed. They trust only a key that never leaves this process."""
+    return TlsFiles(_own_key().files.key_store, _own_key().files.key_store)
+
+
 def _bound(token: str, certificate: bytes) -> str:
     """A token that only the server with this certificate (DER) accepts."""
     return hmac.digest(token.encode(), certificate, "sha256").hex()

@@ -28,6 +28,7 @@ from ...proto.errors import KafkaConfigurationError
 from ...transport.local_sockets import close_connections_to_nodes
 from ...transport.node_network import NodeNetwork
 from ...transport.tls.certificates import look_at_all, watch_all
+from ..settings.config_errors import PROTECTS_NOTHING
 from .allocator import return_freed_memory
 from .census import log_census
 from .grpc_threads import read_without_pool
@@ -125,7 +126,7 @@ def run_process(
     log_to_stderr(f"{role}-{config.node_id}", given.log_level)
     logger.info("node_starting %s python=%s config=%s", _VERSION_FIELDS, platform.python_version(), given.config)
     for remark in config.remarks:
-        logger.warning("%s: %s", given.config, remark)
+        logger.log(logging.ERROR if PROTECTS_NOTHING in remark else logging.WARNING, "%s: %s", given.config, remark)
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # the node reports broken connections itself
     import grpc  # only now: it reads that variable when it is imported
 

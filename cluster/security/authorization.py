@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import filterfalse
 from typing import Final
 
-from ..settings.node_config import parse_bool
-from ..settings.setting import setting
+from ..settings.node_config import ConfigValues
+from ..settings.setting import build, key_of, setting
 from .access_rules import AccessRules
 from .acls import USER_PREFIX, Operation, ResourceType
 
@@ -22,13 +25,14 @@ def _parse_authorizer(text: str) -> str:
     return text
 
 
-def _parse_super_users(text: str) -> tuple[str, ...]:
-    users = tuple(user.strip() for user in text.split(";") if user.strip())
-    for user in users:
-        name = user.removeprefix(USER_PREFIX)
-        if name in ("", user) or f",{USER_PREFIX}" in name:
-            raise ValueError(f"{user!r} must have the form User:<name>; separate users by semicolons")
-    return users
+def listed_users(text: str) -> tuple[str, ...]:
+    """The entries of `super.users`."""
+    return tuple(user.strip() for user in text.split(";") if user.strip())
+
+
+def _is_user(entry: str) -> bool:
+    name = entry.removeprefix(USER_PREFIX)
+    return name not in ("", entry) and not re.search(rf",\s*{USER_PREFIX}", name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,26 +50,17 @@ class Authorization:
     super_users: frozenset[str] = setting(
         "super.users",
         tuple[str, ...](),
-        _parse_super_users,
+        listed_users,
         "Users that may do everything, whatever the ACLs say. Separate them by semicolons: User:admin;User:operator.",
-        convert=frozenset,
+        convert=lambda entries: frozenset(filter(_is_user, entries)),
     )
     allows_without_entries: bool = setting(
         "allow.everyone.if.no.acl.found",
-        False,
-        parse_bool,
+        "false",
+        str.lower,
         "Whether everybody may use a resource that has no ACL. Once it has one, only the ACLs decide.",
+        convert=lambda text: text == "true",  # as in Kafka, anything else is false
     )
-
-    @property
-    def remarks(self) -> tuple[str, ...]:
-        """The lines to log about these settings."""
-        if self.enabled or not self.super_users:
-            return ()
-        return (
-            "super.users has no effect without authorizer.class.name: every client may do everything. Set "
-            f"authorizer.class.name={STANDARD_AUTHORIZER}, or remove super.users",
-        )
 
     def allows(
         self,
@@ -90,3 +85,17 @@ class Authorization:
         if not self.enabled or principal in self.super_users:
             return True
         return rules.allows_any(principal, host, operation, resource_type, without_entries=self.allows_without_entries)
+
+
+def authorization_remarks(values: ConfigValues) -> Iterator[str]:
+    """The lines to log about these settings."""
+    entries, everyone = values[key_of(Authorization, "super_users")], key_of(Authorization, "allows_without_entries")
+    for entry in filterfalse(_is_user, entries):
+        yield f"super.users: {entry!r} grants nothing; write User:<name>, and separate users by semicolons"
+    if values[everyone] not in ("true", "false"):
+        yield f"{everyone.name}={values[everyone]} counts as false; write true or false"
+    if entries and not build(Authorization, values).enabled:
+        yield (
+            "super.users has no effect without authorizer.class.name: every client may do everything. Set "
+            f"authorizer.class.name={STANDARD_AUTHORIZER}, or remove super.users"
+        )

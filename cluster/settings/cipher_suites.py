@@ -28,7 +28,7 @@ class CipherSuites:
 
     @classmethod
     def parse(cls, text: str) -> CipherSuites:
-        """Reads Java's names, or OpenSSL's. :raises ValueError: none of them can be used"""
+        """Reads Java's names, or OpenSSL's. :raises ValueError: OpenSSL knows none of them"""
         names = {name.strip() for name in text.split(",") if name.strip()}
         older = {name: _openssl_name(name) for name in sorted(names - _OF_TLS_1_3)}
         suites = cls(
@@ -36,8 +36,6 @@ class CipherSuites:
             _OF_TLS_1_3 & names,
             tuple(name for name, own in older.items() if own is None),
         )
-        if names and not suites.is_chosen:
-            raise ValueError(f"{min(names)} is not supported; use suites with ECDHE or DHE, and GCM or CHACHA20")
         if suites.of_tls_1_2:
             try:
                 ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).set_ciphers(suites.of_tls_1_2)

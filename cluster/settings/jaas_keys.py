@@ -19,8 +19,8 @@ from ..security.jaas import (
 
 JAAS_CONFIG: Final = "sasl.jaas.config"
 JAAS_FILE: Final = "java.security.auth.login.config"
-_MODULES: Final = (PLAIN_MODULE, SCRAM_MODULE, OAUTH_MODULE)
 _KERBEROS_MODULE: Final = "Krb5LoginModule"
+_MODULES: Final = (PLAIN_MODULE, SCRAM_MODULE, OAUTH_MODULE, f"com.sun.security.auth.module.{_KERBEROS_MODULE}")
 _SECTION: Final = "KafkaServer"
 
 
@@ -34,7 +34,7 @@ def parse_jaas(text: str) -> str:
     return text
 
 
-def read_jaas_file(found: dict[str, str], listeners: Iterable[str]) -> None:
+def read_jaas_file(found: dict[str, str], listeners: Iterable[str], remarks: list[str]) -> None:
     """Replaces the path of the file by a setting for each of these listeners, which use SASL.
 
     As in Kafka, a setting for one mechanism of a listener takes precedence over the file, and no other does.
@@ -50,6 +50,10 @@ def read_jaas_file(found: dict[str, str], listeners: Iterable[str]) -> None:
             if modules := sections.get(f"{name}.{_SECTION}") or sections.get(_SECTION):
                 found[f"listener.name.{name}.{JAAS_CONFIG}"] = _setting(modules)
     except OSError as error:
+        own = [key for key in found if key.endswith(JAAS_CONFIG)]
+        if all(any(key.startswith(f"listener.name.{name}.") for key in own) for name in names):
+            remarks.append(f"{JAAS_FILE}={path} has no effect: {error.strerror}")  # Kafka would not read it either
+            return
         raise KafkaConfigurationError(
             f"{JAAS_FILE}={path}: {error.strerror}; provide it, or remove that option"
         ) from None
@@ -60,7 +64,7 @@ def read_jaas_file(found: dict[str, str], listeners: Iterable[str]) -> None:
 
 
 def _setting(modules: Iterable[LoginModule]) -> str:
-    """The module for Kerberos is left out: a listener that offers GSSAPI is refused for that."""
+    """The module for Kerberos is left out: logins by GSSAPI are refused anyway."""
     text = modules_text(each for each in modules if not each.name.endswith(_KERBEROS_MODULE))
     if "${" in text:  # taken as it is, it would be a password that is easy to guess
         raise ValueError(f"Klamm fills in no properties of Java; write the values, or use providers in {JAAS_CONFIG}")

@@ -153,7 +153,7 @@ def _translate_security(
     for_clients = _names(found.get("listeners", "")) or list(protocols) if "broker" in roles else []
     used = {name: protocols.get(name, name) for name in (*for_clients, *for_nodes.values())}
     used = {name: protocol if protocol in _PROTECTED else _PLAINTEXT for name, protocol in used.items()}
-    read_jaas_file(found, [name for name, protocol in used.items() if protocol.startswith("SASL")])
+    read_jaas_file(found, [name for name, protocol in used.items() if protocol.startswith("SASL")], remarks)
     listeners = {role: (name, used[name]) for role, name in for_nodes.items()}
     protect_nodes(found, listeners, remarks, is_sole_voter=_is_sole_voter(found, roles))
     if _ZOOKEEPER in found and controller not in protocols and not _is_reached_by_loopback(found):

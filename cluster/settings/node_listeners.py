@@ -15,6 +15,7 @@ from typing import Final
 from ...proto.errors import KafkaConfigurationError
 from ...transport.node_identity import NodeRole
 from ..security.acls import ANONYMOUS
+from ..security.authorization import listed_users
 from ..security.jaas import LoginModule, modules_text, parse_modules, plain_module, plain_users
 from .jaas_keys import JAAS_CONFIG
 from .node_network_keys import KEY_STORE, SOCKET_DIR
@@ -86,7 +87,7 @@ def _login(found: Mapping[str, str], role: NodeRole, name: str, remarks: list[st
     user, password = next(((user, password) for user, password in pairs if user and password), ("", ""))
     if not user:
         advice = f'give all nodes the same username="..." password="..." in {prefixes[0]}{JAAS_CONFIG}'
-        if not is_sole_voter:
+        if not is_sole_voter and mechanism not in ("gssapi", "oauthbearer"):  # with these, Kafka needs no password
             raise KafkaConfigurationError(f"listener {name}: nodes need a password for each other; {advice}")
         remarks.append(f"no other node can log in at this one; to add nodes, {advice}")
         user, password = "node", secrets.token_urlsafe()
@@ -104,7 +105,8 @@ def _modules(found: Mapping[str, str], key: str) -> tuple[LoginModule, ...]:
 def _denies_anonymous(found: Mapping[str, str]) -> bool:
     """True if ACLs keep those without a login from posing as a broker, also at a listener without protection."""
     is_open = found.get("allow.everyone.if.no.acl.found", "").lower() == "true"
-    return bool(found.get("authorizer.class.name")) and not is_open and ANONYMOUS not in found.get("super.users", "")
+    is_open = is_open or ANONYMOUS in listed_users(found.get("super.users", ""))
+    return bool(found.get("authorizer.class.name")) and not is_open
 
 
 def copy_protection(found: dict[str, str], from_role: NodeRole, to_role: NodeRole) -> None:

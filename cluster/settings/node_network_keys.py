@@ -133,11 +133,13 @@ def network_with_certificates(
 
 
 def open_network_remarks(network: NodeNetwork, role: NodeRole, listen: Address) -> tuple[str, ...]:
-    """The warning to log if others could pose as nodes where this role listens for them."""
+    """The warnings to log if others could pose as nodes where this role listens for them, or nodes cannot connect."""
+    of_stores = {each.certificates.last_seen.remark for each in network.protections.values()} - {""}
     impostors = None if listen.is_loopback else network.impostors(role)
     if impostors is None:
-        return ()
+        return tuple(of_stores)
     return (
+        *of_stores,
         f"{impostors} {listen} can pose as a node, read all data and change the cluster; give certificates to the "
         f"nodes (`klamm certs`, {_PREFIX}.*), or let only nodes reach this port",
     )

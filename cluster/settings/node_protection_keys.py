@@ -108,20 +108,22 @@ def _tokens(jaas: str, authorization: Authorization) -> tuple[str, ...]:
 
 def _certificates(values: ConfigValues, *, has_client_auth: bool) -> Certificates:
     from ...transport.tls.grpc_credentials import check_key
-    from ...transport.tls.self_check import check_trust
+    from ...transport.tls.self_check import check_trust, for_same_subject
 
     files = tls_files(values)
     if has_client_auth and not (files.key_store and files.trust_store):
         raise KafkaConfigurationError(f"with ssl.client.auth, set {KEYSTORE_LOCATION.name} and ssl.truststore.location")
     was_good: list[bool] = []
 
-    def check(stores: TlsStores) -> None:
+    def check(stores: TlsStores) -> TlsStores:
         """Called again for new certificates, which must not lock this node out."""
         check_key(stores)
+        stores = for_same_subject(stores)
         if not was_good:
             was_good.append(has_client_auth or _is_good_for_callers(stores))
         if was_good[0]:
             check_trust(stores)
+        return stores
 
     return Certificates(files, check=check)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import ssl
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -21,16 +21,10 @@ _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion
 _OLD_VERSIONS: Final = frozenset({"SSLv2", "SSLv2Hello", "SSLv3", "TLS", "TLSv1", "TLSv1.1"})
 _PEM_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]{1,40})-----(.*?)-----END \1-----", re.DOTALL)
 _PEM_LINE: Final = 64
-_STORE_TYPES: Final = ("PEM", "JKS", "PKCS12")
 
 
-def _parse_store_type(text: str) -> str:
-    if text.upper() not in _STORE_TYPES:
-        raise ValueError(
-            f"must be one of {', '.join(_STORE_TYPES)}; convert others with `keytool -importkeystore -deststoretype "
-            "PKCS12`"
-        )
-    return text.upper()
+class UnusableTlsError(KafkaConfigurationError):
+    """The settings of a listener are valid, and Kafka starts with them, but no client could connect."""
 
 
 def _parse_pem(text: str) -> str:
@@ -68,7 +62,7 @@ def _parse_client_auth(text: str) -> str:
 
 def _parse_versions(text: str) -> tuple[str, ...]:
     names = {name.strip() for name in text.split(",") if name.strip()}
-    if names.isdisjoint(_VERSIONS) or not names <= _VERSIONS.keys() | _OLD_VERSIONS:
+    if not names <= _VERSIONS.keys() | _OLD_VERSIONS:
         raise ValueError(f"must be {' or '.join(_VERSIONS)}, or both with a comma; older versions are not safe")
     return tuple(sorted(names))
 
@@ -104,7 +98,7 @@ class TlsStoreConfig:
     key_store_type: str = setting(
         "ssl.keystore.type",
         "PEM",
-        _parse_store_type,
+        str.upper,
         "The format of the key store: PEM, JKS or PKCS12. It need not be set: each is recognized by its content.",
     )
     key_store_location: str | None = setting(
@@ -130,7 +124,7 @@ class TlsStoreConfig:
         "ssl.key.password", None, str, "The password of the private key, if it has one of its own.", is_sensitive=True
     )
     trust_store_type: str = setting(
-        "ssl.truststore.type", "PEM", _parse_store_type, "The format of the trust store, as for the key store."
+        "ssl.truststore.type", "PEM", str.upper, "The format of the trust store, as for the key store."
     )
     trust_store_location: str | None = setting(
         "ssl.truststore.location",
@@ -166,7 +160,7 @@ class TlsConfig:
         tuple(_VERSIONS),
         _parse_versions,
         "The versions of TLS that clients may use: TLSv1.2, TLSv1.3, or both. Older ones are left out.",
-        convert=lambda names: tuple(_VERSIONS[name] for name in names if name in _VERSIONS),
+        convert=lambda names: tuple(_VERSIONS[name] for name in sorted(_VERSIONS.keys() & names or _VERSIONS)),
     )
     ciphers: CipherSuites = setting(
         "ssl.cipher.suites",
@@ -193,10 +187,14 @@ class TlsConfig:
     def open(self, replacing: Certificates | None = None) -> Certificates:
         """Reads the certificates. They must be for the same host as those that they are `replacing`.
 
+        As in Kafka, a listener starts with certificates that have expired. The log then warns of them.
+
         :raises KafkaConfigurationError: they cannot be used; says what to do
         """
         old = None if replacing is None else replacing.last_seen.key_store
-        return Certificates(self.files, check=_SameHost(self, None if old is None else old.names))
+        return Certificates(
+            self.files, check=_SameHost(self, None if old is None else old.names), may_be_expired=replacing is None
+        )
 
     def configure(self, context: ssl.SSLContext) -> None:
         """Sets what the certificates do not say."""
@@ -212,20 +210,22 @@ CLIENT_AUTH: Final = key_of(TlsConfig, "client_auth")
 def tls_config(values: ConfigValues) -> TlsConfig:
     """The settings of one listener.
 
-    :raises KafkaConfigurationError: there is no key, or no trust in clients' certificates; says what to set
+    :raises UnusableTlsError: there is no key, or no trust in clients' certificates; says what to set
     """
     files = tls_files(values)
     if not files.key_store:
-        raise KafkaConfigurationError(
+        raise UnusableTlsError(
             f"set {KEYSTORE_LOCATION.name} to a file with the private key and the certificate of this node"
         )
     config = build(TlsConfig, values, files=files, remarks=_remarks(values))
     if config.ciphers.excludes_tls_1_2 and ssl.TLSVersion.TLSv1_3 not in config.versions:
-        raise KafkaConfigurationError("ssl.cipher.suites has only suites of TLSv1.3; add it to ssl.enabled.protocols")
+        raise UnusableTlsError("ssl.cipher.suites has only suites of TLSv1.3; add it to ssl.enabled.protocols")
     if not files.trust_store and config.client_auth is not ssl.CERT_NONE:
-        raise KafkaConfigurationError(
-            "set ssl.truststore.location to a file with the authorities (CAs) that issue clients' certificates"
-        )
+        advice = "set ssl.truststore.location to a file with the authorities (CAs) that issue clients' certificates"
+        if config.client_auth is ssl.CERT_REQUIRED:
+            raise UnusableTlsError(advice)
+        remark = f"{CLIENT_AUTH.name}: no client is asked for a certificate; {advice}"
+        return replace(config, client_auth=ssl.CERT_NONE, remarks=(*config.remarks, remark))
     return config
 
 

@@ -2,10 +2,10 @@
 
     a setting of Kafka that Klamm lacks      ignored or refused, as `unsupported.py` says
     a setting of the other role              ignored: people give the same file to brokers and controllers
-    nearly the name of a security setting    refused: its writer believes that the cluster is protected
+    nearly the name of a security setting    ignored, as by Kafka, with a warning of its own
     anything else                            ignored, as by Kafka, with the nearest name
 
-With `config.strict.enable`, the second and the last kind are refused, too.
+With `config.strict.enable`, all but the first kind are refused.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from .config_errors import ConfigErrors
+from .config_errors import PROTECTS_NOTHING, ConfigErrors
 from .kafka_names import KAFKA_BROKER_SETTINGS
 from .nearest_name import nearest_name, with_nearest_names
 from .node_config import ConfigDefinition, parse_bool
@@ -67,6 +67,11 @@ def declared_only(properties: Mapping[str, str], definition: ConfigDefinition, e
     return declared
 
 
+def warn(text: str, properties: Mapping[str, str], errors: ConfigErrors) -> None:
+    """Reports a mistake with which Kafka starts: in the log, or as an error if the file is strict."""
+    (errors.add if properties.get(_STRICT.name, "").lower() == "true" else errors.remark)(text)
+
+
 def _fate(name: str, definition: ConfigDefinition) -> Ignored | Refused | None:
     """A setting of one listener or mechanism shares the fate of the general one."""
     if not name.startswith(_OF_A_LISTENER):
@@ -93,17 +98,14 @@ def _report_unknown(
     for name in unknown:
         meant = None if name in known else nearest_name(name, known)
         if meant is not None and meant not in properties and _protects(meant, definition):
-            errors.add(f"unknown key {name!r}; did you mean {meant!r}? Correct it, or remove it")
+            warn(f"unknown key {name!r} {PROTECTS_NOTHING}; did you mean {meant!r}?", properties, errors)
         else:
             harmless.append(name)
     if harmless:
         text = (
             f"these are not settings of a {definition.role}, and have no effect: {with_nearest_names(harmless, known)}"
         )
-        if properties.get(_STRICT.name, "").lower() == "true":
-            errors.add(text)
-        else:
-            errors.remark(text)
+        warn(text, properties, errors)
 
 
 def _protects(name: str, definition: ConfigDefinition) -> bool:

@@ -22,14 +22,14 @@ class Ignored:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A setting that keeps a node from starting, unless it is empty or has the value `harmless`."""
+    """A setting that keeps a node from starting, unless it is empty or has one of the values in `harmless`."""
 
     advice: str
     harmless: str = ""
 
     def refuses(self, value: str) -> bool:
         """True if the value asks for something that Klamm does not do."""
-        return value.lower() not in ("", self.harmless.lower())
+        return value.lower() not in ("", *self.harmless.lower().split())
 
 
 # By reason. A name that ends with a dot stands for all that begin with it.
@@ -83,7 +83,7 @@ _IGNORED: Final = {
         follower.fetch.last.tiered.offset.enable remote.fetch. remote.list. remote.log. rlmm. rsm.
     """,
     "Klamm issues no delegation tokens": "delegation.token.",
-    "Klamm has no Kerberos, and refuses the mechanism GSSAPI": "sasl.kerberos.",
+    "Klamm has no Kerberos, and refuses logins by GSSAPI": "sasl.kerberos.",
     "Klamm has none of Kafka's unstable features": "transaction.two.phase.commit.enable unstable.",
     "is for a broker that logs in at others; "
     "[nodes need no more](../security/index.md#the-settings-of-kafka) than a secret": """
@@ -119,7 +119,8 @@ _REFUSED: Final = {
     ),
     "sasl.oauthbearer.jwt.validator.class": Refused(
         f"{_NO_CODE}; remove it, and set sasl.oauthbearer.jwks.endpoint.url",
-        "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
+        "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator "
+        "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
     ),
     "security.providers": Refused(f"{_NO_CODE}; remove it"),
     "ssl.engine.factory.class": Refused(f"{_NO_CODE}; remove it"),

@@ -341,7 +341,7 @@ def test_health_reflection_and_random_bytes(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ("authorizer.class=A\n", "did you mean 'authorizer.class.name'?"),
+        ("config.strict.enable=true\nauthorizer.class=A\n", "did you mean 'authorizer.class.name'?"),
         ("num.partitions=none\n", "num.partitions=none: must be a whole number"),
     ],
 )

@@ -54,6 +54,7 @@ class TlsStores:
 
     key_store: KeyStore | None
     trust_store: TrustStore | None
+    remark: str = ""  # for the log: how the trust store differs from its file
 
     @property
     def expires_at_s(self) -> float:
@@ -99,13 +100,15 @@ class Certificates:
         self,
         files: TlsFiles,
         *,
-        check: Callable[[TlsStores], None] | None = None,
+        check: Callable[[TlsStores], TlsStores | None] | None = None,
+        may_be_expired: bool = False,
         now_s: Callable[[], float] = time.time,
         monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
         """Reads the files.
 
-        `check` may refuse certificates, now and later, by raising a KafkaConfigurationError.
+        `check` may refuse certificates, now and later, by raising a KafkaConfigurationError, or return others to use.
+        `may_be_expired` holds only for the first certificates.
 
         :raises KafkaConfigurationError: they cannot be used; says what to do
         """
@@ -118,7 +121,7 @@ class Certificates:
         self._warned_at_s = float("-inf")
         self._last_error = ""
         self._texts = self._read()
-        self._current = self._load(self._texts)
+        self._current = self._load(self._texts, may_be_expired)
         _IN_USE.add(self)
 
     @property
@@ -188,7 +191,7 @@ class Certificates:
     def _read(self) -> tuple[bytes, bytes]:
         return _read_all(self._files.key_store), _read_all(self._files.trust_store)
 
-    def _load(self, texts: tuple[bytes, bytes]) -> TlsStores:
+    def _load(self, texts: tuple[bytes, bytes], may_be_expired: bool = False) -> TlsStores:
         from .java_stores import key_store_as_pem, trust_store_as_pem
         from .pem import read_key_store, read_trust_store  # first by the constructor, and never without TLS
 
@@ -196,15 +199,13 @@ class Certificates:
 
         def key_store() -> KeyStore:
             text = key_store_as_pem(texts[0], files.key_store_password, files.key_password)
-            return read_key_store(text, files.key_password, now_s)
+            return read_key_store(text, files.key_password, now_s, may_be_expired)
 
         def trust_store() -> TrustStore:
-            return read_trust_store(trust_store_as_pem(texts[1], files.trust_store_password), now_s)
+            return read_trust_store(trust_store_as_pem(texts[1], files.trust_store_password), now_s, may_be_expired)
 
         stores = TlsStores(_named(files.key_store, key_store), _named(files.trust_store, trust_store))
-        if self._check is not None:
-            self._check(stores)
-        return stores
+        return (self._check and self._check(stores)) or stores
 
 
 def _named(sources: Sequence[Source], read: Callable[[], Store]) -> Store | None:

@@ -53,7 +53,7 @@ class TrustStore:
     """Unix time at which the last of them expires. While a CA is being replaced, there are two."""
 
 
-def read_key_store(data: bytes, password: str | None, now_s: float) -> KeyStore:
+def read_key_store(data: bytes, password: str | None, now_s: float, may_be_expired: bool = False) -> KeyStore:
     """:raises KafkaConfigurationError: it cannot be used; says what to do, and nothing of the key."""
     keys, certificates = _blocks(data)
     if len(keys) != 1:
@@ -69,7 +69,7 @@ def read_key_store(data: bytes, password: str | None, now_s: float) -> KeyStore:
                 f"certificate {number} ({names_of(issuer)}) did not issue the one before it ({names_of(certificate)}); "
                 "behind the key must come its certificate, and then that of each issuer"
             )
-    _check_time(chain[0], now_s)
+    _check_time(chain[0], now_s, may_be_expired)
     from cryptography.hazmat.primitives import serialization
 
     return KeyStore(
@@ -83,7 +83,7 @@ def read_key_store(data: bytes, password: str | None, now_s: float) -> KeyStore:
     )
 
 
-def read_trust_store(data: bytes, now_s: float) -> TrustStore:
+def read_trust_store(data: bytes, now_s: float, may_be_expired: bool = False) -> TrustStore:
     """:raises KafkaConfigurationError: it cannot be used; says what to do."""
     _, texts = _blocks(data)
     if not texts:
@@ -91,6 +91,7 @@ def read_trust_store(data: bytes, now_s: float) -> TrustStore:
     loaded = _load_certificates(texts)
     ends = [_time(each, "not_valid_after") for each in loaded]
     valid = [number for number, end in enumerate(ends) if end > now_s]
+    valid = list(range(len(ends))) if may_be_expired and not valid else valid  # TLS then refuses all that they issued
     if not valid:
         raise KafkaConfigurationError(
             f"the certificate of {names_of(loaded[0])} has expired at {_shown(max(ends))}; add that of the new CA"
@@ -177,9 +178,9 @@ def _check_owner(key: PrivateKeyTypes, chain: Sequence[x509.Certificate]) -> Non
         raise KafkaConfigurationError(f"the private key belongs to certificate {fitting[0]}; put this one first")
 
 
-def _check_time(certificate: x509.Certificate, now_s: float) -> None:
+def _check_time(certificate: x509.Certificate, now_s: float, may_be_expired: bool) -> None:
     begin, end = _time(certificate, "not_valid_before"), _time(certificate, "not_valid_after")
-    if end <= now_s:
+    if end <= now_s and not may_be_expired:
         raise KafkaConfigurationError(f"the certificate of {names_of(certificate)} has expired at {_shown(end)}")
     if begin > now_s:
         raise KafkaConfigurationError(

@@ -4,6 +4,12 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from ...proto.errors import KafkaConfigurationError
 from .certificates import TlsStores
@@ -39,14 +45,33 @@ def check_trust(stores: TlsStores) -> None:
             message = (
                 f"other nodes would refuse this certificate ({error.verify_message}); the trust store has {trusted}"
             )
-            raise KafkaConfigurationError(message + _advice(stores)) from None
+            raise KafkaConfigurationError(message) from None
         except ssl.SSLError as error:
             raise KafkaConfigurationError(f"other nodes would refuse this certificate: {error.reason}") from None
 
 
-def _advice(stores: TlsStores) -> str:
-    """OpenSSL may take a certificate with the subject of its issuer for a self-signed one, which Java does not."""
+def for_same_subject(stores: TlsStores) -> TlsStores:
+    """If a trusted authority has signed the own certificate under its own subject, trusts that certificate instead.
+
+    Without key identifiers, OpenSSL and gRPC take such a certificate for a self-signed one, which Java does not. gRPC
+    looks at only one trusted certificate of each subject, so it cannot have both.
+    """
     own, trust = stores.key_store, stores.trust_store
-    if own is not None and trust is not None and own.names.subject in trust.subjects:
-        return ". Give the authority another subject than the certificates that it signs"
-    return ""
+    if own is None or trust is None or own.names.subject not in trust.subjects:
+        return stores
+    with suppress(KafkaConfigurationError):
+        check_trust(stores)
+        return stores
+    certificate = x509.load_pem_x509_certificate(own.certificate_chain)
+    trusted = x509.load_pem_x509_certificates(trust.certificates)
+    others = [each for each in trusted if each.subject != certificate.subject]
+    for authority in (each for each in trusted if each not in (certificate, *others)):
+        with suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+            certificate.verify_directly_issued_by(authority)
+            text = b"".join(each.public_bytes(Encoding.PEM) for each in (certificate, *others))
+            remark = (
+                f"the certificate of {own.names.subject} has the subject of its authority, so nodes with another key "
+                "store, and many clients, refuse it; give the authority another subject"
+            )
+            return TlsStores(own, replace(trust, certificates=text), remark)
+    return stores

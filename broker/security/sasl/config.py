@@ -22,43 +22,26 @@ MECHANISMS: Final = (PLAIN, *(mechanism.sasl_name for mechanism in ScramMechanis
 
 _OWN_HANDLER: Final = re.compile(
     r"org\.apache\.kafka\.common\.security\.(oauthbearer\.(secured\.)?OAuthBearerValidatorCallbackHandler"
+    r"|oauthbearer\.internals\.unsecured\.OAuthBearerUnsecuredValidatorCallbackHandler"
     r"|plain\.internals\.PlainServerCallbackHandler|scram\.internals\.ScramServerCallbackHandler)"
 )
 _READABLE: Final = {PLAIN: "passwords", OAUTHBEARER: "tokens"}
 """What these mechanisms send as it is."""
-_UNSIGNED: Final = (
-    "unsigned tokens are not supported; remove it, and either take OAUTHBEARER out of the mechanisms or set "
-    "sasl.oauthbearer.jwks.endpoint.url with issuer and audience (docs/security/client-logins.md)"
-)
-_KERBEROS: Final = "GSSAPI"
-_CHOICES: Final = f"must be a list of {', '.join(MECHANISMS)}"
 
 
 def _parse_mechanisms(text: str) -> tuple[str, ...]:
-    names = tuple(dict.fromkeys(name.strip() for name in text.split(",") if name.strip()))
-    if any(name not in (*MECHANISMS, _KERBEROS) for name in names):
-        raise ValueError(_CHOICES)
-    return names
-
-
-def _check_mechanisms(names: tuple[str, ...]) -> None:
-    """Only for a listener with SASL. Files have such values also if none uses them, or each has a list of its own."""
-    if _KERBEROS in names or not names:
-        reason = "GSSAPI (Kerberos) is not supported; let clients log in by SCRAM-SHA-512" if names else _CHOICES
-        raise KafkaConfigurationError(f"{ENABLED_MECHANISMS.name}={','.join(names)}: {reason}")
+    return tuple(dict.fromkeys(name.strip() for name in text.split(",") if name.strip()))
 
 
 def _parse_handler(text: str) -> str:
-    if "OAuthBearerUnsecured" in text:
-        raise ValueError(_UNSIGNED)
     if text and not _OWN_HANDLER.fullmatch(text):
         raise ValueError("Klamm runs no code that settings name; remove it, and see docs/security/client-logins.md")
     return text
 
 
 def _parse_url(text: str) -> str:
-    """No other scheme: a file must not be read in this way (CVE-2025-27817)."""
-    if not re.fullmatch(r"https?://[^\s/@]+(/\S*)?", text):
+    """No other scheme. Kafka also takes a file, but that is never read here (CVE-2025-27817)."""
+    if not text.startswith("file:") and not re.fullmatch(r"https?://[^\s/@]+(/\S*)?", text):
         raise ValueError("must begin with https:// or http://, and have no user or password")
     return text
 
@@ -154,15 +137,25 @@ ENABLED_MECHANISMS: Final = key_of(SaslConfig, "mechanisms")
 
 
 def sasl_config(
-    values: ConfigValues, of_mechanisms: Mapping[str, ConfigValues], *, has_tls: bool, is_for_kafka: bool = False
+    values: ConfigValues,
+    of_mechanisms: Mapping[str, ConfigValues],
+    closed: list[str],
+    *,
+    has_tls: bool,
+    is_for_kafka: bool,
 ) -> SaslConfig:
     """The settings of one listener. `of_mechanisms` has those for single mechanisms, by their names.
 
-    :raises KafkaConfigurationError: no client could log in, or passwords would be sent in plain text
+    A mechanism that cannot work is left out, and gets a line in `closed`. Without any, nobody can log in.
+
+    :raises KafkaConfigurationError: passwords would be sent in plain text
     """
     given = view(SaslConfig, values)
-    mechanisms = given.mechanisms
-    _check_mechanisms(mechanisms)
+    reasons = {name: _why_closed(name, of_mechanisms.get(name, values)) for name in given.mechanisms}
+    mechanisms = tuple(name for name, reason in reasons.items() if reason is None)
+    closed += (f"refuses logins by {name}: {reason}" for name, reason in reasons.items() if reason is not None)
+    if not mechanisms:
+        closed.append(f"refuses all clients: {ENABLED_MECHANISMS.name} has no mechanism that works")
     readable = next((name for name in mechanisms if name in _READABLE), None)
     is_only_warned = is_for_kafka and not values.is_given(key_of(SaslConfig, "allows_plain_without_tls"))
     if readable is not None and not (has_tls or given.allows_plain_without_tls or is_only_warned):
@@ -174,17 +167,21 @@ def sasl_config(
     return build(
         SaslConfig,
         values,
+        mechanisms=mechanisms,
         lifetimes_ms={name: view(MechanismConfig, of_mechanisms.get(name, values)).lifetime_ms for name in mechanisms},
-        oauth=_oauth(of_mechanisms.get(OAUTHBEARER, values)) if OAUTHBEARER in mechanisms else None,
+        oauth=build(OAuthConfig, of_mechanisms.get(OAUTHBEARER, values)) if OAUTHBEARER in mechanisms else None,
         users=plain_users(parse_modules(view(MechanismConfig, of_mechanisms.get(PLAIN, values)).jaas or "")),
     )
 
 
-def _oauth(values: ConfigValues) -> OAuthConfig:
+def _why_closed(mechanism: str, values: ConfigValues) -> str | None:
+    if mechanism != OAUTHBEARER:
+        return None if mechanism in MECHANISMS else f"Klamm has only {', '.join(MECHANISMS)}"
     config = build(OAuthConfig, values)
-    if config.key_set_url is None:  # without it, Apache Kafka would accept tokens that nobody has signed
-        key = key_of(OAuthConfig, "key_set_url")
-        raise KafkaConfigurationError(f"OAUTHBEARER requires {key.name}. {key.documentation}")
+    if "Unsecured" in (view(MechanismConfig, values).handler or ""):
+        return f"unsigned tokens are not supported; remove {key_of(MechanismConfig, 'handler').name}"
+    if not (config.key_set_url or "").startswith("http"):  # without it, Kafka accepts tokens that nobody has signed
+        return f"set {key_of(OAuthConfig, 'key_set_url').name} to the https:// address of an identity provider's keys"
     if missing := config.rules.missing_settings:  # as in Apache Kafka since 4.4
-        raise KafkaConfigurationError(f"OAUTHBEARER requires {' and '.join(missing)}")
-    return config
+        return f"set {' and '.join(missing)}"
+    return None

@@ -15,6 +15,9 @@ from klamm.cluster.settings.node_config import parse_properties
 from klamm.proto.errors import KafkaConfigurationError
 from klamm.proto.identifiers import BrokerId
 from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_BROKER
+from klamm.transport.node_protection import stores_for_nobody
+from klamm.transport.tls.authority import CertificateAuthority
+from klamm.transport.tls.ssl_contexts import ServerContexts
 
 MINIMAL = "node.id=1\nlog.dirs=/data\ncontroller.quorum.bootstrap.servers=127.0.0.1:9292\n"
 TWO = (
@@ -130,29 +133,13 @@ TLS = "listener.security.protocol.map=KAFKA:SSL\nssl.keystore.location=/k.pem\n"
 @pytest.mark.parametrize(
     ("lines", "words"),
     [
-        ("listener.security.protocol.map=KAFKA:SSL", "listener KAFKA (SSL): set ssl.keystore.location"),
-        (TLS + "ssl.client.auth=required", "set ssl.truststore.location"),
         (TLS + "ssl.keystore.key=-----BEGIN X-----A-----END X-----", "set either ssl.keystore.location or"),
-        (TLS + "ssl.keystore.type=BCFKS", "keytool -importkeystore"),
-        (TLS + "ssl.enabled.protocols=TLSv1.1", "older versions are not safe"),
-        (TLS + "ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_RSA_WITH_AES_128_CBC_SHA is not supported"),
         (SASL + "sasl.enabled.mechanisms=PLAIN\nsasl.plain.without.tls.enable=false", "PLAIN would send passwords"),
-        (
-            SASL + "sasl.enabled.mechanisms=OAUTHBEARER\nsasl.plain.without.tls.enable=true",
-            "OAUTHBEARER requires sasl.oauthbearer.jwks.endpoint.url",
-        ),
-        (SASL + "sasl.oauthbearer.jwks.endpoint.url=file:///etc/passwd", "must begin with https://"),
-        (SASL + "sasl.enabled.mechanisms=GSSAPI", "GSSAPI (Kerberos) is not supported"),
+        (SASL + "sasl.oauthbearer.jwks.endpoint.url=ftp://example.org/keys", "must begin with https://"),
         (SASL + "sasl.jaas.config=com.sun.security.auth.module.JndiLoginModule required;", "runs no code"),
         (SASL + 'listener.name.kafka.plain.sasl.jaas.config=Module required user_ann="hidden"', "must have the form"),
         (SASL + "listener.name.kafka.plain.sasl.server.callback.handler.class=org.example.Ldap", "runs no code"),
-        (SASL + "sasl.server.callback.handler.class=OAuthBearerUnsecuredValidatorCallbackHandler", "unsigned tokens"),
-        (TLS + "ssl.cipher.suites=TLS_AES_256_GCM_SHA384\nssl.enabled.protocols=TLSv1.2", "only suites of TLSv1.3"),
         (SASL.replace("KAFKA", "GRPC") + "sasl.enabled.mechanisms=PLAIN", "PLAIN would send passwords"),
-        (SASL + "listener.name.kafka.sasl.enabled.mechanism=PLAIN", "did you mean 'sasl.enabled.mechanisms'?"),
-        (SASL + "listener.name.kafka.plain.ssl.client.auth=none", "cannot be set for a single mechanism"),
-        ("super.users=User:admin,User:operator", "separate users by semicolons"),
-        ("super.users=user:admin", "must have the form User:<name>"),
         (SASL + "sasl.oauthbearer.expected.audience=,", "must name an audience"),
         ("listener.security.protocol.map=GRPC:SSL\nssl.keystore.location=/k.pem", "other brokers use it, too"),
         (
@@ -187,6 +174,7 @@ def test_what_grpc_cannot_restrict_is_refused_until_the_file_says_so(key: str, v
     assert config(f"{lines}listener.name.grpc.{key}={right}\n").grpc_security.tls
 
 
+FILE, KERBEROS = "java.security.auth.login.config", "com.sun.security.auth.module.Krb5LoginModule required;"
 OAUTH = SASL + (
     "sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.expected.audience=a\nsasl.oauthbearer.expected.issuer=i\n"
     "sasl.oauthbearer.jwks.endpoint.url=http://login.example.org\nlistener.name.kafka.oauthbearer.sasl.server.callback."
@@ -209,6 +197,12 @@ OAUTH = SASL + (
         (TLS + "ssl.cipher.suites=TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384, which is stronger"),
         (SASL + "listener.name.outside.sasl.enabled.mechanisms=PLAIN", "there is no such listener"),
         (SASL + "listener.name.kafka.scram.sha.256.sasl.jaas.config=hidden", "no such listener or mechanism"),
+        (TLS + "ssl.enabled.protocols=TLSv1.1", "are not offered: TLSv1.1"),
+        (TLS + "ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA", "not offered: TLS_RSA_WITH"),
+        (TLS + "ssl.client.auth=requested", "no client is asked for a certificate"),
+        (SASL + "listener.name.kafka.sasl.enabled.mechanism=hidden", "did you mean 'sasl.enabled.mechanisms'?"),
+        (SASL + "listener.name.kafka.plain.ssl.client.auth=none", "protects nothing: plain.ssl.client.auth"),
+        (SASL + f"{FILE}=/missing\nlistener.name.kafka.plain.sasl.jaas.config={KERBEROS}", "/missing has no effect"),
         ("ssl.keystore.location=/k.pem", "has no effect, because of listener.security.protocol.map"),
         ("sasl.enabled.mechanisms=PLAIN", "has no effect, because of listener.security.protocol.map"),
         ("ssl.client.auth=required", "has no effect, because of listener.security.protocol.map"),
@@ -265,11 +259,65 @@ TOKENS = (
     ],
 )
 def test_tokens_need_an_expected_audience_and_issuer(given: str, missing: set[str]) -> None:
-    with pytest.raises(KafkaConfigurationError) as refused:
-        config(TOKENS + "".join(f"sasl.oauthbearer.{line}\n" for line in given.split()))
-    assert {
-        claim for claim in ("audience", "issuer") if f"oauthbearer.expected.{claim}" in str(refused.value)
-    } == missing
+    security = listeners(TOKENS + "".join(f"sasl.oauthbearer.{line}\n" for line in given.split()))["KAFKA"].security
+    assert security.sasl is not None and not security.sasl.mechanisms
+    assert {claim for claim in ("audience", "issuer") if f"expected.{claim}" in security.closed[0]} == missing
+
+
+UNSIGNED = (
+    "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
+)
+
+
+@pytest.mark.parametrize(
+    ("mechanisms", "more", "left", "words"),
+    [
+        ("PLAIN,OAUTHBEARER", SASL, ("PLAIN",), "set sasl.oauthbearer.jwks.endpoint.url"),
+        ("PLAIN,OAUTHBEARER", OAUTH.replace("http://", "file:/"), ("PLAIN",), "set sasl.oauthbearer.jwks.endpoint.url"),
+        ("OAUTHBEARER", OAUTH.rpartition("=")[0] + f"={UNSIGNED}", (), "unsigned tokens"),
+        ("GSSAPI,SSL,PLAIN", f"{SASL}sasl.jaas.config={KERBEROS}", ("PLAIN",), "refuses logins by GSSAPI"),
+        ("GSSAPI", SASL, (), "refuses all clients"),
+    ],
+)
+def test_a_mechanism_that_cannot_work_is_closed(mechanisms: str, more: str, left: tuple[str, ...], words: str) -> None:
+    lines = f"{more}\nsasl.enabled.mechanisms={mechanisms}\n"
+    sasl = listeners(lines)["KAFKA"].security.sasl
+    assert sasl is not None and (sasl.mechanisms, sasl.oauth) == (left, None)
+    assert words in "".join(config(lines).remarks)
+    with pytest.raises(KafkaConfigurationError, match=words):
+        config(f"{lines}config.strict.enable=true")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("lines", "words"),
+    [
+        ("listener.security.protocol.map=KAFKA:SSL", "set ssl.keystore.location"),
+        (TLS + "ssl.client.auth=required", "set ssl.truststore.location"),
+        (TLS + "ssl.cipher.suites=TLS_AES_256_GCM_SHA384\nssl.enabled.protocols=TLSv1.2", "only suites of TLSv1.3"),
+    ],
+)
+def test_tls_that_cannot_work_asks_for_a_certificate_that_nobody_has(lines: str, words: str) -> None:
+    tls = listeners(lines)["KAFKA"].security.tls
+    assert tls is not None and (tls.files, tls.client_auth) == (stores_for_nobody(), ssl.CERT_REQUIRED)
+    assert ServerContexts(tls.open(), tls.client_auth, tls.configure).newest().verify_mode is ssl.CERT_REQUIRED
+    assert words in "".join(config(lines).remarks)
+
+
+@pytest.mark.slow
+def test_a_listener_starts_with_expired_certificates_but_takes_no_more_of_them(tmp_path: Path) -> None:
+    (store := tmp_path / "old.pem").write_bytes(CertificateAuthority.create("Old", 1e9, days=1).key_store)
+    tls = listeners(f"{TLS}ssl.keystore.location={store}\nssl.truststore.location={store}")["KAFKA"].security.tls
+    assert tls is not None and tls.open().current.expires_at_s < 1.1e9
+    with pytest.raises(KafkaConfigurationError, match="has expired"):
+        tls.open(replacing=tls.open())
+
+
+@pytest.mark.parametrize("entry", ["User:a,User:b", "User:a, User:b", "user:a", "a", '"User:a"'])
+def test_misread_access_settings_grant_nothing(entry: str) -> None:
+    found = config(f'super.users={entry};User:CN=c,O=d\nallow.everyone.if.no.acl.found="true"')
+    assert (found.authorization.super_users, found.authorization.allows_without_entries) == ({"User:CN=c,O=d"}, False)
+    assert "grants nothing" in found.remarks[0] and "counts as false" in found.remarks[1]
 
 
 @pytest.mark.parametrize("prefix", ["", "listener.name.kafka.", "listener.name.kafka.oauthbearer."])

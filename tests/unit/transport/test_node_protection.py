@@ -6,14 +6,20 @@ import asyncio
 import time
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import grpc
 import grpc.aio
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 from harness.free_ports import free_range
 from klamm.cluster.security.authorization import Authorization
 from klamm.cluster.security.jaas import modules_text, plain_module
+from klamm.cluster.settings.node_config import Address
+from klamm.cluster.settings.node_network_keys import open_network_remarks
 from klamm.cluster.settings.node_protection_keys import node_protections, prefix_of
 from klamm.controller import first_start
 from klamm.controller.config import ControllerConfig
@@ -239,7 +245,35 @@ def test_without_endpoint_identification_a_trusted_certificate_may_name_any_host
 def test_a_node_whose_certificate_others_would_refuse_does_not_start() -> None:
     with pytest.raises(KafkaConfigurationError, match="other nodes would refuse this certificate"):
         network("SSL", stores(issuer=OTHER_CA) | REQUIRED)
-    with pytest.raises(KafkaConfigurationError, match="Give the authority another subject"):
+    with pytest.raises(KafkaConfigurationError, match="other nodes would refuse this certificate"):
         network("SSL", stores("CA", issuer=OTHER_CA) | REQUIRED)
     with pytest.raises(KafkaConfigurationError, match=r"set ssl\.keystore\.location"):
         network("SSL", stores(None), NodeRole.CONTROLLER)
+
+
+@pytest.mark.slow
+def test_with_the_subject_of_its_authority_a_node_serves_those_with_its_key_store() -> None:
+    name, now, day = x509.Name.from_rfc4514_string("CN=same"), datetime.now(UTC), timedelta(days=1)
+    root, stranger, one, two = (ec.generate_private_key(ec.SECP256R1()) for _ in range(4))
+
+    def certificate(key: Any, signer: Any) -> str:
+        builder = x509.CertificateBuilder(name, name, key.public_key(), 1 + id(key), now - day, now + day)
+        builder = builder.add_extension(x509.BasicConstraints(key is root, None), True)
+        return builder.sign(signer, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
+
+    def settings(key: Any, signer: Any = root) -> dict[str, str]:
+        text = key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+        return REQUIRED | {
+            "ssl.keystore.key": text.decode(),
+            "ssl.keystore.certificate.chain": certificate(key, signer),
+            "ssl.truststore.certificates": certificate(root, root),
+            "ssl.endpoint.identification.algorithm": "",
+        }
+
+    own = network("SSL", shared := settings(one))
+    assert outcomes(own, network("SSL", shared), network("SSL", settings(two))) == [SERVED, NO_CONNECTION]
+    assert "another subject" in open_network_remarks(own, NodeRole.CONTROLLER, Address(HOST, 1))[0]
+    with pytest.raises(KafkaConfigurationError, match="other nodes would refuse this certificate"):
+        network("SSL", settings(one, signer=stranger))

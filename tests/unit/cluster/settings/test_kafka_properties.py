@@ -241,6 +241,7 @@ def test_no_mistake_of_a_listener_or_a_role_hides_another() -> None:
     log.dirs=/data
     listeners=A://0.0.0.0:9092,B://0.0.0.0:9094,GRPC://localhost:9192
     listener.security.protocol.map=A:SSL,B:SSL
+    config.strict.enable=true
     listener.name.nodes.ssl.keystore.location=/node.pem
     """
     with pytest.raises(KafkaConfigurationError) as refused:

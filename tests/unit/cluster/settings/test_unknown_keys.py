@@ -92,11 +92,13 @@ def test_a_setting_of_the_other_role_has_no_effect(role: Role, line: str) -> Non
         ("ssl.client.authentication", "ssl.client.auth"),
         ("sasl.enabled.mechanism", "sasl.enabled.mechanisms"),
         ("listener.security.protocol", "listener.security.protocol.map"),
+        ("ssl.enabled.mechanisms", "sasl.enabled.mechanisms"),
         ("node.sockets.dir", "node.socket.dir"),
     ],
 )
-def test_a_near_miss_of_a_security_setting_is_refused(written: str, meant: str) -> None:
-    assert refusal(f"{written}=a").startswith(f"unknown key {written!r}; did you mean {meant!r}?")
+def test_a_near_miss_of_a_security_setting_gets_a_warning(written: str, meant: str) -> None:
+    line = f"unknown key {written!r} protects nothing; did you mean {meant!r}?"
+    assert remarks(f"{written}=a") == (line,) and refusal(f"{written}=a\nconfig.strict.enable=true") == line
 
 
 def test_a_near_miss_beside_the_right_name_weakens_nothing() -> None:

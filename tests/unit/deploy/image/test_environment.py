@@ -10,7 +10,6 @@ from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
 from klamm.deploy.image.environment import NodeSettings, node_settings
 from klamm.deploy.node.config import CombinedConfig
-from klamm.proto.errors import KafkaConfigurationError
 
 HOST = {"HOSTNAME": "3f2a1b"}
 THREE_VOTERS = "1@kafka-1:9093,2@kafka-2:9093,3@kafka-3:9093"
@@ -180,17 +179,9 @@ def test_what_kubernetes_says_about_services_is_no_setting() -> None:
     assert node_settings(HOST | variables) == node_settings(HOST)
 
 
-@pytest.mark.parametrize(
-    ("variables", "message"),
-    [
-        ({"KAFKA_AUTHORIZER_CLASS": "A"}, "did you mean 'authorizer.class.name'"),
-    ],
-)
-def test_what_would_make_records_less_safe_and_typing_errors_are_refused(
-    variables: Mapping[str, str], message: str
-) -> None:
-    with pytest.raises(KafkaConfigurationError, match=message):
-        combined(node_settings(HOST | variables))
+def test_a_misspelt_variable_of_security_gets_a_warning() -> None:
+    remarks = combined(node_settings(HOST | {"KAFKA_AUTHORIZER_CLASS": "A"})).remarks
+    assert "did you mean 'authorizer.class.name'" in "".join(remarks)
 
 
 def test_secrets_come_from_files() -> None:

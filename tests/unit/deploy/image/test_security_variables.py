@@ -170,10 +170,15 @@ def test_what_kafka_does_not_read_for_a_listener_is_named_in_the_log(name: str) 
 def test_mechanisms_are_refused_only_where_a_listener_would_offer_them(mechanisms: str) -> None:
     variables = ONE_OF_THREE | protocols("PLAINTEXT")
     general = f"sasl.enabled.mechanisms={mechanisms}\n"
-    with pytest.raises(KafkaConfigurationError, match=rf"sasl\.enabled\.mechanisms={mechanisms}: "):
-        CombinedConfig.parse(node_settings(variables, mounted=general).text)
+    assert "refuses all" in str(CombinedConfig.parse(node_settings(variables, mounted=general).text).remarks)
     own = "listener.name.clients.sasl.enabled.mechanisms=SCRAM-SHA-256"
-    assert CombinedConfig.parse(node_settings(variables, mounted=general + own).text)
+    assert "refuses all" not in str(CombinedConfig.parse(node_settings(variables, mounted=general + own).text).remarks)
+
+
+def test_nodes_that_would_use_kerberos_start_and_let_no_other_node_in() -> None:
+    variables = ONE_OF_THREE | protocols("SASL_PLAINTEXT")
+    variables |= {f"KAFKA_SASL_MECHANISM_{each}_PROTOCOL": "GSSAPI" for each in ("INTER_BROKER", "CONTROLLER")}
+    assert "no other node can log in" in str(CombinedConfig.parse(node_settings(variables).text).remarks)
 
 
 @pytest.mark.parametrize("named", ["KAFKA:SASL_SSL,GRPC:SASL_SSL", "KAFKA:SASL_SSL", "GRPC:SASL_SSL"])

@@ -51,7 +51,10 @@ def test_a_broker_that_only_its_own_machine_would_reach_is_refused() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (FILE + "super.user=User:a\n", "unknown key 'super.user'; did you mean 'super.users'"),
+        (
+            FILE + "config.strict.enable=true\nsuper.user=User:a\n",
+            "unknown key 'super.user' protects nothing; did you mean 'super.users'",
+        ),
         (
             FILE.replace("broker,controller", "broker"),
             "process.roles=broker: start a node with these roles with `klamm node start`",

@@ -175,6 +175,7 @@ def test_a_brokers_own_value_comes_before_the_clusters_and_its_files() -> None:
         ("1", "listener.name.kafka.ssl.keystore.password", "${env:A}", "placeholder"),
         ("1", "listener.name.kafka.ssl.keystore.location", "/", "path of a file"),
         ("1", "listener.name.grpc.ssl.keystore.password", "a", "no effect"),
+        ("1", "listener.name.kafka.ssl.client.auth", "required", "refuses all clients"),
         ("1", "principal.builder.class", "org.example.Builder", "runs no code"),
     ],
 )
