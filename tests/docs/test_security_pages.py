@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-import pytest
 from harness.klamm_command import run_klamm
 from harness.samples import sample
 from klamm.broker.config import BrokerConfig
@@ -13,7 +12,6 @@ from klamm.broker.listeners import ListenerSecurity
 from klamm.cluster.security.principal_rules import user_name
 from klamm.cluster.settings.node_config import parse_properties
 from klamm.deploy.node.config import CombinedConfig
-from klamm.proto.errors import KafkaConfigurationError
 
 BROKER = "node.id=1\nlog.dirs=/data\ncontroller.quorum.bootstrap.servers=127.0.0.1:9292\n"
 NODE = """
@@ -64,8 +62,9 @@ def test_tokens_need_the_issuer_and_the_audience() -> None:
     sasl = for_clients("".join(lines)).sasl
     assert sasl is not None and "OAUTHBEARER" in sasl.mechanisms
     for word in ("issuer", "audience"):
-        with pytest.raises(KafkaConfigurationError, match=f"expected.{word}"):
-            for_clients("".join(line for line in lines if word not in line))
+        security = for_clients("".join(line for line in lines if word not in line))
+        assert security.sasl is not None and "OAUTHBEARER" not in security.sasl.mechanisms
+        assert f"expected.{word}" in security.closed[0]
 
 
 def test_the_rule_shortens_a_subject() -> None:
