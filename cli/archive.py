@@ -104,7 +104,8 @@ def restore(
 ) -> None:
     """Bring the content of a backup into a cluster.
 
-    A topic must not exist there, or only have records of this backup. If a restore was interrupted, run it again.
+    Records keep their offsets. A topic must be missing or empty there, or have the records of this backup. If a
+    restore was interrupted, run it again.
     """
     import asyncio
 
@@ -154,8 +155,9 @@ def restore(
     if restored.manifest_damage:
         say(restored.manifest_damage)
     if restored.left_out:
-        say("\n  ".join(("The backup is damaged. These were left out (offsets as they were):", *restored.left_out)))
+        say("\n  ".join(("The backup is damaged. These were left out:", *restored.left_out)))
         say("A transaction that had records there has come back without them. No aborted record is in a backup.")
+        say("To get them from a repaired backup, delete the topic first.")
     if restored.incomplete:
         say(
             f"The last backup of {', '.join(restored.incomplete)} was not finished, so the newest records may be "

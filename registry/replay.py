@@ -46,7 +46,6 @@ class Replay:
         self._obsolete: dict[bytes, _Stored] = {}
         self._obsolete_of: dict[Item, dict[bytes, None]] = {}
         self._misplaced: dict[bytes, Key] = {}  # void, but perhaps only because they were copied here
-        self._is_restoring = False  # the last change was written to another topic, and more may follow
 
     def apply(self, record: LogRecord) -> int | None:
         """Returns the `node` of the record if it is a change that counts. An odd record is logged and skipped."""
@@ -55,8 +54,6 @@ class Replay:
             assert record.key is not None
             if key.item.type in _WITHOUT_EFFECT:
                 return None
-            if record.value:
-                self._is_restoring = key.topic not in (None, self._topic_id)
             if not record.value:  # Karapace deletes with an empty value
                 self._end(key, record.key, is_cleanup=CLEANUP_HEADERS[0] in record.headers)
             elif key.seq is not None and key.seq != record.offset:
@@ -75,8 +72,6 @@ class Replay:
 
     def obsolete_keys(self) -> list[bytes]:
         """The keys that can get a tombstone now, in any order and by any instance."""
-        if self._is_restoring:  # a tombstone would take the offset of a record that is still to come
-            return []
         return [key for key, each in self._obsolete.items() if not any(map(self._obsolete.__contains__, each.after))]
 
     def is_shifted_copy(self) -> bool:

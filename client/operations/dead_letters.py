@@ -31,7 +31,7 @@ class Origin(NamedTuple):
     group: str
     topic: str
     partition: int
-    offset: int  # -1: a restore has not brought the record back
+    offset: int
     delivery_count: int
     reason: str
 
@@ -72,7 +72,7 @@ def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | N
         origin = Origin(texts[names.GROUP], texts[names.TOPIC], partition, offset, count, texts.get(names.MESSAGE, ""))
     except (KeyError, ValueError):
         return None
-    return origin if 0 <= partition < 2**31 and -1 <= offset < 2**63 else None
+    return origin if 0 <= partition < 2**31 and 0 <= offset < 2**63 else None
 
 
 def read_dead_letters(

@@ -28,10 +28,10 @@ from klamm.client import (
 )
 from klamm.client.admin.security import ClientQuota
 from klamm.client.operations.archive import backup as backing_up
-from klamm.client.operations.archive import restore as restoring
 from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
+from klamm.client.operations.archive.topic_restore import TopicRestore
 from klamm.deploy.local import LocalCluster
 from klamm.proto.access_control import (
     CLUSTER_NAME,
@@ -44,9 +44,6 @@ from klamm.proto.access_control import (
 )
 from klamm.proto.errors import (
     ClusterAuthorizationFailedError,
-    CorruptRecordError,
-    IllegalStateError,
-    KafkaError,
     SaslAuthenticationFailedError,
 )
 
@@ -109,7 +106,7 @@ def write(servers: str, numbers: range) -> None:
 
 
 def content(servers: str) -> dict[int, list[tuple[Any, ...]]]:
-    """All records of `orders` by partition, without their offsets."""
+    """All records of `orders` by partition."""
     found: dict[int, list[tuple[Any, ...]]] = {0: [], 1: []}
     with Consumer(bootstrap_servers=servers, isolation_level="read_committed") as consumer:
         partitions = [TopicPartition("orders", number) for number in found]
@@ -118,7 +115,7 @@ def content(servers: str) -> dict[int, list[tuple[Any, ...]]]:
         ends = consumer.end_offsets(partitions)
         while any(consumer.position(partition) < ends[partition] for partition in partitions):
             for partition, records in consumer.poll(1000).items():
-                found[partition.partition] += [(r.timestamp, r.key, r.value, r.headers) for r in records]
+                found[partition.partition] += [(r.offset, r.timestamp, r.key, r.value, r.headers) for r in records]
     return found
 
 
@@ -132,14 +129,14 @@ def test_everything_comes_back_and_nothing_twice(source: str, tmp_path: Path, mo
     assert asyncio.run(back_up(tmp_path, bootstrap_servers=source)).records == 10  # only what is new
     with new_cluster() as target:
         servers = target.bootstrap_servers
-        write_one = restoring._write
+        fill = TopicRestore._fill
 
-        async def fail_in_the_middle(*arguments: Any) -> list[int]:
-            if arguments[2].partition == 1:
+        async def fail_in_the_middle(*arguments: Any) -> int:
+            if arguments[1].partition == 1:
                 raise KeyboardInterrupt
-            return await write_one(*arguments)
+            return await fill(*arguments)
 
-        monkeypatch.setattr(restoring, "_write", fail_in_the_middle)
+        monkeypatch.setattr(TopicRestore, "_fill", fail_in_the_middle)
         with pytest.raises(KeyboardInterrupt):
             asyncio.run(restore(tmp_path, bootstrap_servers=servers))
         monkeypatch.undo()
@@ -149,8 +146,7 @@ def test_everything_comes_back_and_nothing_twice(source: str, tmp_path: Path, mo
         assert content(servers) == content(source)
         with Admin(bootstrap_servers=servers) as admin:
             offsets = {name: each.offset for name, each in admin.list_consumer_group_offsets("billing").items()}
-            # In the source, the marker of the aborted transaction and its record have offsets of their own.
-            assert offsets == {TopicPartition("orders", 0): 38, TopicPartition("orders", 1): 25}
+            assert offsets == {TopicPartition("orders", 0): 40, TopicPartition("orders", 1): 25}
             assert admin.describe_acls() == [RULE]
             assert sorted(admin.describe_client_quotas(), key=len) == QUOTAS
             assert {topic.name: len(topic.partitions) for topic in admin.describe_topics()}["empty"] == 1
@@ -420,8 +416,9 @@ def test_a_damaged_backup_is_reported(source: str, tmp_path: Path) -> None:
     data = bytearray(path.read_bytes())
     data[-5] ^= 1
     path.write_bytes(data)
-    with pytest.raises(CorruptRecordError, match="is damaged at byte"):
-        list(Archive(folder).partition("orders", 0).records())
+    manifest = Archive(folder).read()
+    assert manifest is not None
+    assert [each.file for each in Archive(folder).damage(manifest.topics[0])] == [path.name]
     with pytest.raises(KafkaConfigurationError, match="has other files"):
         asyncio.run(back_up(folder / "topics", bootstrap_servers=source))
     with pytest.raises(KafkaConfigurationError, match="has no backup"):
@@ -433,9 +430,7 @@ def own_settings(admin: Admin, topic: str) -> dict[str, str]:
     return {each.name: each.value for each in admin.describe_configs([resource])[resource] if each.source == "TOPIC"}
 
 
-def test_a_topic_that_has_come_back_empty_gets_all_records_or_an_error(
-    source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_topic_that_has_come_back_empty_gets_all_records(source: str, tmp_path: Path) -> None:
     """A client that asks for a deleted topic can create it again, with the usual limits."""
     limits = {"max.message.bytes": "4000000"}
     with Admin(bootstrap_servers=source) as admin:
@@ -444,73 +439,26 @@ def test_a_topic_that_has_come_back_empty_gets_all_records_or_an_error(
             for value in (b"first", Random(0).randbytes(2_000_000), b"last"):
                 producer.send("large", value).get()
         asyncio.run(back_up(tmp_path, ["large"], bootstrap_servers=source))
-        for is_refused in (False, True):
-            admin.delete_topics(["large"])
-            admin.create_topics([NewTopic("large", 1, 1)])
-            if is_refused:
-                monkeypatch.setitem(restoring._WHILE_RESTORING, "max.message.bytes", "1000")
-                with pytest.raises(KafkaError, match=r"large-0 is not complete.*delete the topic"):
-                    asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source))
-            else:
-                assert asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source)).records == 3
-                assert [each.offset for each in admin.list_offsets({("large", 0): -1}).values() if each] == [3]
-                assert own_settings(admin, "large") == limits
+        admin.delete_topics(["large"])
+        admin.create_topics([NewTopic("large", 1, 1, topic_configs={"retention.bytes": "1"})])
+        assert asyncio.run(restore(tmp_path, ["large"], bootstrap_servers=source)).records == 3
+        assert [each.offset for each in admin.list_offsets({("large", 0): -1}).values() if each] == [3]
+        assert own_settings(admin, "large") == limits
         admin.delete_topics(["large"])
 
 
-@pytest.mark.parametrize("lacks_records", [False, True])
-def test_a_topic_that_is_still_there_keeps_its_settings(lacks_records: bool, source: str, tmp_path: Path) -> None:
-    with Admin(bootstrap_servers=source) as admin, Producer(bootstrap_servers=source) as producer:
+def test_a_topic_that_is_still_there_keeps_its_settings(source: str, tmp_path: Path) -> None:
+    with Admin(bootstrap_servers=source) as admin:
         admin.create_topics([NewTopic("kept", 1, 1, topic_configs={"retention.ms": "3600000"})])
-        time_ms = producer.send("kept", b"first").get().timestamp
-        producer.send("kept", b"second").get()
+        with Producer(bootstrap_servers=source, transactional_id="marks") as producer, producer.transaction():
+            producer.send("kept", b"record")
+        while [each.offset for each in admin.list_offsets({("kept", 0): -1}).values() if each] != [2]:
+            time.sleep(0.01)
         asyncio.run(back_up(tmp_path, ["kept"], bootstrap_servers=source))
-        if lacks_records:  # as after the restore of an earlier night's backup
-            admin.delete_topics(["kept"])
-            admin.create_topics([NewTopic("kept", 1, 1)])
-            with Producer(bootstrap_servers=source) as another:
-                another.send("kept", b"first", timestamp_ms=time_ms).get()
         admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "kept", {"retention.ms": "7200000"})])
-        assert asyncio.run(restore(tmp_path, ["kept"], bootstrap_servers=source)).records == lacks_records
+        assert asyncio.run(restore(tmp_path, ["kept"], bootstrap_servers=source)).records == 0
         assert own_settings(admin, "kept") == {"retention.ms": "7200000"}
         admin.delete_topics(["kept"])
-
-
-def test_a_topic_that_ends_with_a_transaction_holds_up_no_restore(source: str, tmp_path: Path) -> None:
-    with Admin(bootstrap_servers=source) as admin:
-        admin.create_topics([NewTopic("marked", 1, 1)])
-        with Producer(bootstrap_servers=source, transactional_id="marks") as producer, producer.transaction():
-            producer.send("marked", b"record")
-        while [each.offset for each in admin.list_offsets({("marked", 0): -1}).values() if each] != [2]:
-            time.sleep(0.01)
-        asyncio.run(back_up(tmp_path, ["marked"], bootstrap_servers=source))
-        with pytest.raises(KafkaConfigurationError, match="marked exists and has other records"):
-            asyncio.run(asyncio.wait_for(restore(tmp_path, ["marked"], bootstrap_servers=source), 20))
-        admin.delete_topics(["marked"])
-
-
-def test_records_that_land_elsewhere_than_counted_end_a_restore(
-    source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A producer may write meanwhile. Or the leader has records of an interrupted restore that are not committed yet,
-    so that they could not be counted."""
-    with Admin(bootstrap_servers=source) as admin, Producer(bootstrap_servers=source) as producer:
-        admin.create_topics([NewTopic("shared", 1, 1)])
-        for number in range(10):
-            producer.send("shared", b"%d" % number).get()
-        asyncio.run(back_up(tmp_path, ["shared"], bootstrap_servers=source))
-        admin.delete_topics(["shared"])
-        write_one = restoring._write
-
-        async def write_after_another(*arguments: Any) -> list[int]:
-            await arguments[1].send_and_wait("shared", b"unseen")
-            return await write_one(*arguments)
-
-        monkeypatch.setattr(restoring, "_write", write_after_another)
-        with pytest.raises(IllegalStateError, match=r"record 0 of shared-0 has got the offset 1"):
-            asyncio.run(restore(tmp_path, ["shared"], bootstrap_servers=source))
-        assert [each.offset for each in admin.list_offsets({("shared", 0): -1}).values() if each] == [2]
-        admin.delete_topics(["shared"])
 
 
 @pytest.mark.parametrize("topics", [(), ("old",)], ids=["all", "one topic"])
@@ -562,18 +510,3 @@ def test_a_log_that_was_cut_back_is_copied_again(count_now: int, source: str, tm
     assert manifest is not None
     values = [[each.value for each in Archive(tmp_path).partition(t.folder, 0).records()] for t in manifest.topics]
     assert values == [[b"after"] * count_now, [b"before"] * 5]
-
-
-def test_records_are_not_added_to_a_topic_that_would_change_their_time(source: str, tmp_path: Path) -> None:
-    with Admin(bootstrap_servers=source) as admin:
-        admin.create_topics([NewTopic("stamped", 1, 1, topic_configs={"message.timestamp.type": "LogAppendTime"})])
-        with Producer(bootstrap_servers=source) as producer:
-            for folder in ("first", "second"):
-                producer.send("stamped", b"record").get()
-                asyncio.run(back_up(tmp_path / folder, ["stamped"], bootstrap_servers=source))
-        admin.delete_topics(["stamped"])
-        for count in (1, 0):
-            assert asyncio.run(restore(tmp_path / "first", ["stamped"], bootstrap_servers=source)).records == count
-        with pytest.raises(KafkaConfigurationError, match="the time of today"):
-            asyncio.run(restore(tmp_path / "second", ["stamped"], bootstrap_servers=source))
-        admin.delete_topics(["stamped"])

@@ -221,6 +221,7 @@ def test_a_lost_file_is_noticed_by_both_commands(
     assert (copied.lost, copied.records) == ([lost], 1)
     admin.delete_topics(["filed"])
     assert "has lost files of filed" in said_by("restore", str(unrepaired), "-t", "filed", servers=servers, exit_code=1)
+    admin.delete_topics(["filed"])
     assert lost in said_by("restore", str(tmp_path), "-t", "filed", servers=servers, exit_code=1)
 
 

@@ -11,11 +11,12 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ....proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
-from ....proto.errors import CorruptRecordError, KafkaConfigurationError, KafkaError
+from ....proto.errors import KafkaConfigurationError, KafkaError
 from ....proto.identifiers import NONE_ID
 from ....proto.operating_system import lock_file
 from ....proto.records.batch import HEADER_SIZE, check_batch, parse_header, set_offset_and_epoch
@@ -41,6 +42,8 @@ MANIFEST: Final = "cluster.json"
 _MANIFEST_COPY: Final = "topics/cluster.json~"
 """No topic can have this name."""
 CREDENTIALS: Final = "credentials.json"
+SOURCE_PREFIX: Final = "backup "
+"""How `klamm.copy.of` begins in a topic that is being restored."""
 _LOCK: Final = "lock"
 _KEYS: Final = ("salt", "stored_key", "server_key")
 BATCH_BYTES: Final = 512 * 1024
@@ -82,6 +85,8 @@ class ArchivedTopic:
     """The start time of the last backup that left nothing out."""
     sizes_bytes: Sequence[int] = ()
     """The size of each partition's files after that backup. Less means that some were lost or truncated."""
+    start_offsets: Sequence[int] = ()
+    """By partition: where the log began at that backup. Earlier ones may have copied older records."""
     end_offsets: Sequence[int] = ()
     """By partition: how far that backup has read, also where it found no record."""
     lifetime: Mapping[str, str] = field(default_factory=dict)
@@ -278,6 +283,12 @@ class Archive:
         ]
         return sorted([*topic.lost, *(each for each in found if each not in topic.lost)], key=lambda each: each[:3])
 
+    def offsets(self, topic: ArchivedTopic, partition: int) -> range:
+        """The start and the end of a partition's log after a restore. Not every offset between them has a record."""
+        files = self.partition_of(topic, partition)
+        start, end = (next(iter(each[partition:]), 0) for each in (topic.start_offsets, topic.end_offsets))
+        return range(min([start, *(int(path.stem) for path in files.files())]), max(end, files.end_offset() or 0))
+
     def drop_files(self, topic: ArchivedTopic, below: int, save: Callable[[ArchivedTopic], None]) -> None:
         """Deletes the files of a ladder that begin below this offset, after `save` has taken them off the manifest."""
         ends = {name: end for name, end in topic.file_ends["0"].items() if end > below}
@@ -372,17 +383,16 @@ class ArchivedPartition:
                     return list(_records_of(data, part))[-1], part.header.partition_leader_epoch
         return None
 
-    def records(self, *, skip_damage: bool = False) -> Iterator[DecodedRecord]:
-        """All records in order, with the offsets that they had.
-
-        :raises CorruptRecordError: a file is damaged, and damage must not be skipped
-        """
-        for path, data, parts in self.scan():
+    def batches(self, since: int = 0) -> Iterator[list[DecodedRecord]]:
+        """The records of each intact batch, in order, from this offset on."""
+        for _, data, parts in self.scan():
             for part in parts:
-                if isinstance(part, IntactBatch):
-                    yield from _records_of(data, part)
-                elif not skip_damage:
-                    raise CorruptRecordError(f"{path} is damaged at byte {part.position}")
+                if isinstance(part, IntactBatch) and part.header.next_offset > since:
+                    yield [record for record in _records_of(data, part) if record.offset >= since]
+
+    def records(self, since: int = 0) -> Iterator[DecodedRecord]:
+        """The intact records, in order, from this offset on."""
+        return chain.from_iterable(self.batches(since))
 
     # --- writing ---
 

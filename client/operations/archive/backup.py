@@ -12,6 +12,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Final, TypeVar
 
+from ....proto.copies import COPY_OF
 from ....proto.delays import INBOX_SUFFIX
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
@@ -27,20 +28,21 @@ from ....proto.errors import (
 from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
+from ...queue_settings import TAKES_DEAD_LETTERS
 from ...structs import ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
 from ..offset_reset import SHARE
-from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .archive import LIFETIME_SETTINGS, SOURCE_PREFIX, Archive, ArchivedPartition, ArchivedTopic, Manifest
 from .comparison import SILENT_S_MAX, compare
 from .repair import repair
 from .schema_log import SCHEMAS_TOPIC
-from .settings import read_group_settings
+from .settings import read_group_settings, read_topic_settings
 from .share_groups import ShareRow, read_share_group
 
 Row = TypeVar("Row", bound=tuple[Any, ...])
 
 _POLL_MS: Final = 1_000
 _RECORDS_A_POLL: Final = 5_000
-_READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
+READING: Final[dict[str, Any]] = {"isolation_level": "read_committed", "auto_offset_reset": "none"}
 """No automatic offset reset: a consumer that jumped to another offset would silently leave records out."""
 _THROTTLED: Final = ".replication.throttled."
 _RIGHTS: Final = (
@@ -98,16 +100,19 @@ async def back_up(
     found = before = archive.read()
     if before is None:
         archive.check_empty()
-    async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings | _READING) as consumer:
+    async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings | READING) as consumer:
         cluster = await admin.describe_cluster()
         if before is not None and before.cluster_id != cluster.cluster_id:
             raise KafkaConfigurationError(f"{folder} has a backup of another cluster, {before.cluster_id}")
         chosen, sources = await _chosen(admin, topics, with_schemas)
+        unfinished = [name for name in _created_again(before, chosen) if await _is_being_restored(admin, name)]
+        chosen = [topic for topic in chosen if topic.name not in unfinished]
         cut_back, unchecked = await compare(archive, before, consumer, [each for each in chosen if not each.delays_for])
         if before is not None:  # what was copied of these now counts as another topic of the same name
             earlier = [replace(each, topic_id="") if each.topic_id in cut_back else each for each in before.topics]
             before = replace(before, topics=earlier)
         copied = Copied(renamed=_created_again(before, chosen), manifest_damage=archive.manifest_damage)
+        copied.skipped += [f"{name}: its restore is not finished; run `klamm restore` again" for name in unfinished]
         before = _with_new_names(before, copied.renamed)
         try:
             now = await _describe(admin, cluster.cluster_id, chosen, _folders(before, chosen), copied)
@@ -131,13 +136,13 @@ async def back_up(
                 archive.write(replace(manifest, topics=list(archived.values())))
 
             replaced: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
-            for topic in chosen:
+            for topic in sorted(chosen, key=lambda each: not _has_dead_letters(archived.get(each.main_topic))):
                 already, skipped = copied.records, len(copied.skipped)
                 try:
                     if topic.name in unchecked:
                         raise unchecked[topic.name]
                     if topic.delays_for:
-                        files, ends = archive.partition_of(archived[topic.name], 0), list[int]()
+                        files, logs = archive.partition_of(archived[topic.name], 0), list[range]()
                         begin = await _copy_scheduled(files, admin, consumer, sources[topic.main_topic], copied)
                         replaced[topic.main_topic] = topic.name, begin
                     else:
@@ -146,7 +151,7 @@ async def back_up(
                         if await _tombstones_may_be_gone(archive, admin, known):
                             # Saved first: after an interruption, the next backup would not see the gaps any more.
                             save(replace(known, may_lack_deletions=True))
-                        ends, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
+                        logs, has_gaps = await _copy(archive, known, admin, consumer, topic, copied)
                         if has_gaps and await _tombstones_may_be_gone(archive, admin, known):
                             copied.may_lack_deletions.append(topic.name)
                             known = replace(known, may_lack_deletions=True)
@@ -159,7 +164,7 @@ async def back_up(
                     copied.topics += 1
                     on_progress(f"{topic.name}: {copied.records - already} new records")
                     if len(copied.skipped) == skipped:
-                        archived[topic.name] = _completed(archive, archived[topic.name], manifest.time, ends)
+                        archived[topic.name] = _completed(archive, archived[topic.name], manifest.time, logs)
                         if topic.name in replaced:  # only now does the archive have the records that have left it
                             ladder, begin = replaced[topic.name]
                             archive.drop_files(archived[ladder], begin, save)
@@ -186,10 +191,21 @@ async def _chosen(
     return sorted(wanted, key=lambda topic: (topic.name == SCHEMAS_TOPIC, topic.main_topic)), sources
 
 
-def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, ends: list[int]) -> ArchivedTopic:
+async def _is_being_restored(admin: AsyncAdmin, topic: str) -> bool:
+    """A part of a topic must not take the name of its complete copy in the backup."""
+    return (await read_topic_settings(admin, topic)).get(COPY_OF, "").startswith(SOURCE_PREFIX)
+
+
+def _has_dead_letters(topic: ArchivedTopic | None) -> bool:
+    """Such topics are copied first, so that no dead letter names an offset after the end of the backup."""
+    return topic is not None and topic.settings.get(TAKES_DEAD_LETTERS, "").strip().lower() == "true"
+
+
+def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, logs: list[range]) -> ArchivedTopic:
     sizes = archive.sizes_bytes(topic)
-    topic = archive.with_file_ends(topic)
-    return replace(topic, is_complete=True, complete_at=began_at, sizes_bytes=sizes, end_offsets=ends)
+    starts, ends = [each.start for each in logs], [each.stop for each in logs]
+    topic = replace(archive.with_file_ends(topic), start_offsets=starts, end_offsets=ends)
+    return replace(topic, is_complete=True, complete_at=began_at, sizes_bytes=sizes)
 
 
 async def _tombstones_may_be_gone(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
@@ -198,8 +214,7 @@ async def _tombstones_may_be_gone(archive: Archive, admin: AsyncAdmin, topic: Ar
         return False
     if topic.complete_at is None:
         return True
-    resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
-    settings = {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+    settings = await read_topic_settings(admin, topic.name)
     passed = datetime.now(UTC) - datetime.fromisoformat(topic.complete_at)
     return passed.total_seconds() * 1000 > int(settings["delete.retention.ms"])
 
@@ -285,6 +300,7 @@ def _continued(before: ArchivedTopic | None, now: ArchivedTopic) -> ArchivedTopi
         now,
         complete_at=before.complete_at,
         sizes_bytes=before.sizes_bytes,
+        start_offsets=before.start_offsets,
         end_offsets=before.end_offsets,
         may_lack_deletions=before.may_lack_deletions,
         file_ends=before.file_ends,
@@ -401,7 +417,7 @@ async def _repair(
 
     async def read(partition: TopicPartition, begin: int, end: int) -> AsyncIterator[ConsumerRecord]:
         left_out = Copied()
-        async for record in _read(admin, consumer, topic, {partition: begin}, {partition: end}, left_out):
+        async for record in read_range(admin, consumer, topic, {partition: begin}, {partition: end}, left_out):
             yield record
         if left_out.skipped or left_out.missed:
             raise KafkaTimeoutError(f"a file of {partition} is damaged, and its records cannot all be read now")
@@ -431,7 +447,7 @@ async def _copy_scheduled(
             for _ in range(_ROUNDS_MAX):
                 done, ends, left_out = ends, await consumer.end_offsets(partitions), Copied()
                 begins = {partition: begin for partition, begin in done.items() if begin < ends[partition]}
-                async for record in _read(admin, consumer, topic, begins, ends, left_out):
+                async for record in read_range(admin, consumer, topic, begins, ends, left_out):
                     files.add(record._replace(offset=next(offsets), leader_epoch=0))
                     copied.records += 1
                 if left_out.skipped:
@@ -448,10 +464,10 @@ async def _copy_scheduled(
 
 async def _copy(
     archive: Archive, known: ArchivedTopic, admin: AsyncAdmin, consumer: AsyncConsumer, topic: TopicInfo, copied: Copied
-) -> tuple[list[int], bool]:
+) -> tuple[list[range], bool]:
     """Copies the records that are there now and not yet in the archive.
 
-    Returns the end offsets, and whether offsets after the records of earlier backups had no record.
+    Returns the offsets of each log, and whether offsets after the records of earlier backups had no record.
 
     :raises UnknownTopicOrPartitionError: the topic was deleted meanwhile
     """
@@ -475,7 +491,7 @@ async def _copy(
         if begin < ends[partition]:
             files[partition], begins[partition] = archived, begin
     try:
-        async for record in _read(admin, consumer, topic, begins, ends, copied):
+        async for record in read_range(admin, consumer, topic, begins, ends, copied):
             partition = TopicPartition(topic.name, record.partition)
             files[partition].add(record)
             copied.records += 1
@@ -487,10 +503,10 @@ async def _copy(
     finally:
         for archived in files.values():
             archived.abandon()
-    return [ends[partition] for partition in sorted(partitions)], any(number > 0 for number in gaps.values())
+    return [range(starts[each], ends[each]) for each in sorted(partitions)], any(number > 0 for number in gaps.values())
 
 
-async def _read(
+async def read_range(
     admin: AsyncAdmin,
     consumer: AsyncConsumer,
     topic: TopicInfo,

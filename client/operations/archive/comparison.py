@@ -56,7 +56,7 @@ async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncC
         return True
     offsets = {partition: last.offset for partition, (last, _) in lasts.items() if starts[partition] <= last.offset}
     found = await _records_at(consumer, offsets)
-    if any(_content(record) != _content(lasts[partition][0]) for partition, record in found.items()):
+    if any(content_of(record) != content_of(lasts[partition][0]) for partition, record in found.items()):
         return True
     return await _have_diverged(consumer, {partition: lasts[partition] for partition in offsets.keys() - found.keys()})
 
@@ -102,5 +102,6 @@ def _check_silence(since_s: float) -> None:
         raise KafkaTimeoutError(f"a leader has sent nothing for {SILENT_S_MAX} s")
 
 
-def _content(record: Any) -> tuple[object, ...]:
-    return record.timestamp, record.key, record.value
+def content_of(record: Any) -> tuple[object, ...]:
+    """What two copies of a record have in common."""
+    return record.offset, record.timestamp, record.key, record.value

@@ -16,6 +16,12 @@ _WORDS: Final = {ConfigResourceType.GROUP: "group", ConfigResourceType.BROKER: "
 _OF_A_LISTENER: Final = "listener.name."
 
 
+async def read_topic_settings(admin: AsyncAdmin, topic: str) -> dict[str, str]:
+    """Returns the values that apply to a topic, wherever they are set."""
+    resource = ConfigResource(ConfigResourceType.TOPIC, topic)
+    return {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
+
+
 async def read_group_settings(admin: AsyncAdmin) -> dict[str, Mapping[str, str]]:
     """Returns the settings that are set on each group, by group id.
 

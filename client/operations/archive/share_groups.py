@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
-from ....proto.dead_letter_headers import OFFSET
 from ....proto.errors import GroupIdNotFoundError, NonEmptyGroupError
 from ....proto.identifiers import TopicPartition
-from ....proto.records.codec import DecodedRecord
 from ...admin.share_structs import ShareRange, ShareRecordState, ShareSnapshot
-from ..dead_letters import origin_of
 
 if TYPE_CHECKING:
     from ...admin import AsyncAdmin
@@ -20,18 +15,6 @@ if TYPE_CHECKING:
 
 ShareRow = tuple[str, int, int, list[list[int]]]
 """Topic, partition, start offset, and the fields of each `ShareRange`."""
-
-
-@dataclass(slots=True)
-class _Letter:
-    """A `DecodedRecord` with other headers."""
-
-    offset: int
-    timestamp: int
-    timestamp_type: int
-    key: bytes | None
-    value: bytes | None
-    headers: list[tuple[str, bytes | None]]
 
 
 async def read_share_group(admin: AsyncAdmin, group_id: str, topics: Collection[str]) -> list[ShareRow]:
@@ -56,41 +39,17 @@ def snapshot_of(row: ShareRow) -> ShareSnapshot:
     )
 
 
-def with_new_offsets(snapshot: ShareSnapshot, places: Sequence[int]) -> ShareSnapshot:
-    """An offset becomes the number of records before it. `places` are the old offsets of all records. Pure."""
-    ranges = (
-        each._replace(
-            first_offset=bisect_left(places, each.first_offset),
-            last_offset=bisect_left(places, each.last_offset + 1) - 1,
-        )
-        for each in snapshot.ranges
-    )
-    kept = tuple(each for each in ranges if each.first_offset <= each.last_offset)
-    return ShareSnapshot(bisect_left(places, snapshot.start_offset), kept)
-
-
-def with_new_origins(
-    records: Iterable[DecodedRecord], places: Mapping[TopicPartition, Sequence[int]]
-) -> Iterator[DecodedRecord]:
-    """Updates the offsets by which dead letters name their jobs. With the old ones, the wrong jobs would be
-    sent back.
-    """
-    for record in records:
-        origin = origin_of(record.headers)
-        offsets = None if origin is None else places.get(TopicPartition(origin.topic, origin.partition))
-        if origin is None or offsets is None:
-            yield record
-            continue
-        at = bisect_left(offsets, origin.offset)
-        new = b"%d" % (at if at < len(offsets) and offsets[at] == origin.offset else -1)
-        headers = [(name, new if name == OFFSET else text) for name, text in record.headers]
-        yield _Letter(record.offset, record.timestamp, record.timestamp_type, record.key, record.value, headers)
+def cut_off(snapshot: ShareSnapshot, end_offset: int) -> ShareSnapshot:
+    """Forgets the jobs from this offset on: the backup lacks them, and new jobs will get their offsets. Pure."""
+    ranges = (each._replace(last_offset=min(each.last_offset, end_offset - 1)) for each in snapshot.ranges)
+    kept = tuple(each for each in ranges if each.first_offset < end_offset)
+    return ShareSnapshot(min(snapshot.start_offset, end_offset), kept)
 
 
 async def restore_share_groups(
     admin: AsyncAdmin,
     saved: Mapping[str, list[ShareRow]],
-    places: Mapping[TopicPartition, list[int]],
+    logs: Mapping[TopicPartition, range],
     missing: Collection[str],
     restored: Restored,
 ) -> None:
@@ -99,9 +58,9 @@ async def restore_share_groups(
     for group_id, rows in saved.items():
         there = await admin.list_share_group_offsets(group_id) if group_id in known else {}
         snapshots = {
-            name: with_new_offsets(snapshot_of(row), places[name])
+            name: cut_off(snapshot_of(row), logs[name].stop)
             for row in rows
-            if (name := TopicPartition(*row[:2])) in places and (name.topic in missing or name not in there)
+            if (name := TopicPartition(*row[:2])) in logs and (name.topic in missing or name not in there)
         }
         try:
             if snapshots:

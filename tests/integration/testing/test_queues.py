@@ -214,7 +214,7 @@ def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None
     with Admin() as admin:
         admin.ensure_queue("mailers", topics=["mails"], delays=False, backoff_ms=300_000)
     queue = Queue(klamm._client, "mailers")  # without a ladder, so that the failed job stays where it is
-    klamm.topic("mails").seed(["aborted"], aborted=True)  # so that the offsets change
+    klamm.topic("mails").seed(["aborted"], aborted=True)  # it and its marker leave a gap
     klamm.topic("mails").seed(["failed", "done", "bad"])
     with worker() as consumer:
         jobs = {job.value: job for job in take(consumer, 3)}
@@ -229,9 +229,9 @@ def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None
 
     assert asyncio.run(restore(tmp_path, bootstrap_servers=servers)).groups == 1
 
-    assert [(each.offset, each.record.text) for each in queue.dead_letters()] == [(2, "bad")]
+    assert [(each.offset, each.record.text) for each in queue.dead_letters()] == [(4, "bad")]
     with worker() as consumer, next(consumer) as job:
-        assert (job.value, job.record.offset, job.delivery_count) == (b"failed", 0, 2)
+        assert (job.value, job.record.offset, job.delivery_count) == (b"failed", 2, 2)
     queue.wait_drained()
 
 
@@ -267,7 +267,7 @@ def test_a_declared_queue_begins_each_test_without_scheduled_jobs(klamm: Kit, mo
 
 
 def test_a_backup_misses_no_job_that_moves(klamm: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    servers, queue, read = klamm.grpc_bootstrap_servers, klamm.queue("mails"), backup._read
+    servers, queue, read = klamm.grpc_bootstrap_servers, klamm.queue("mails"), backup.read_range
     for hours in (1, 3, 20, 50, 900):
         queue.send(str(hours), delay=hours * 3600)
     asyncio.run(back_up(tmp_path, ["mails"], bootstrap_servers=servers))
@@ -279,7 +279,7 @@ def test_a_backup_misses_no_job_that_moves(klamm: Kit, tmp_path: Path, monkeypat
             klamm.time.advance(hours=moves.pop())
         return read(*arguments)
 
-    monkeypatch.setattr(backup, "_read", read_after_a_move)
+    monkeypatch.setattr(backup, "read_range", read_after_a_move)
     copied = asyncio.run(back_up(tmp_path, bootstrap_servers=servers))
     assert (moves, copied.missed, copied.skipped, copied.renamed) == ([], 0, [], {})
     assert asyncio.run(restore(tmp_path, bootstrap_servers=servers)).records == 0  # the cluster has them all

@@ -16,8 +16,8 @@ from klamm.client.operations.archive.archive import CREDENTIALS, MANIFEST, Archi
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
 from klamm.proto.records.batch import batches
+from simulator.lone_client import simulate_client
 from simulator.topic_creation import create_topics
-from simulator.worlds.cluster import ClusterWorld, simulate
 
 TOPICS = ["damaged", "intact"]
 VALUES = [b"%02d" % number * 20 for number in range(12)]
@@ -60,7 +60,7 @@ DAMAGE: dict[str, tuple[Callable[[Path], None], int, int]] = {
 def with_backup(folder: Path, test: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
     """Runs `test` with the settings of a client, after two backups of two topics."""
 
-    async def client(settings: dict[str, Any]) -> None:
+    async def client(settings: dict[str, Any], _: object) -> None:
         await create_topics(settings["bootstrap_servers"], [NewTopic(name, 1, 1) for name in TOPICS])
         for values in (VALUES[:8], VALUES[8:]):
             async with AsyncProducer(**settings) as producer:
@@ -70,17 +70,9 @@ def with_backup(folder: Path, test: Callable[[dict[str, Any]], Awaitable[None]])
             await back_up(folder, **settings)
         await test(settings)
 
-    async def main(world: ClusterWorld) -> None:
-        world.start()
-        await world.until(lambda: world.brokers[1].epoch >= 0, "the broker registers")
-        work = client({"bootstrap_servers": world.bootstrap_servers})
-        task = world.client("operator", 251).run(lambda: world.loop.create_task(work))
-        await world.until(task.done, "the operator is done")
-        task.result()
-
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(archiving, "BATCH_BYTES", 170)
-        simulate(1, main, brokers=1, controllers=1)
+        simulate_client(client)
 
 
 def values_in(folder: Path, topic: str) -> list[bytes | None]:
@@ -115,6 +107,8 @@ def test_a_restore_goes_on_past_damage_and_the_next_backup_repairs_it(kind: str,
         assert (await restore(folder, **settings)).left_out == named
         await back_up(check, **settings)
         assert (values_in(check, "damaged"), values_in(check, "intact")) == (VALUES[:first] + VALUES[end:], VALUES)
+        offsets = [record.offset for record in Archive(check).partition("damaged", 0).records()]
+        assert offsets == [*range(first), *range(end, len(VALUES))]
 
     with_backup(folder, test)
 

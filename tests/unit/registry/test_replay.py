@@ -8,7 +8,8 @@ import uuid
 import pytest
 from harness.registry_api import RegistryApi, record
 from harness.schemas_topic import SchemasTopic
-from klamm.client.operations.archive.schema_log import as_restored
+from klamm.client.operations.archive.archive import ArchivedTopic
+from klamm.client.operations.archive.schema_log import without_lost_races
 from klamm.registry.log import UnusableTopicError
 
 V1, V2 = record(id="int"), record(id="long")
@@ -124,10 +125,11 @@ def test_a_backup_with_the_record_of_a_lost_race_can_be_restored() -> None:
     loser = key("b", seq=0, node=1, topic=topic_id.hex)
     api.topic.append(json.dumps(loser).encode(), json.dumps({"id": 1, "schema": V2}).encode())
     copy = SchemasTopic("second")
-    for each in as_restored(api.topic.history, str(topic_id)):  # type: ignore[arg-type]
+    saved = ArchivedTopic("_schemas", str(topic_id), 1, 1, {}, "_schemas")
+    for each in without_lost_races(api.topic.history, saved):  # type: ignore[arg-type]
         copy.append(each.key, each.value)
     with RegistryApi(copy) as restored:
-        assert (restored("GET /subjects"), len(copy.history)) == (["a"], 2)
+        assert (restored("GET /subjects"), len(copy.history)) == (["a"], 1)
 
 
 @pytest.mark.parametrize("shift", [0, 1])
@@ -143,14 +145,3 @@ def test_a_copy_of_the_topic_counts_only_at_the_same_offsets(shift: int) -> None
     else:
         with RegistryApi(copy) as restored:
             assert restored("GET /subjects") == ["a"]
-
-
-def test_no_tombstone_takes_an_offset_that_a_restore_needs() -> None:
-    config = {"keytype": "CONFIG", "magic": 0}
-    topic = topic_of(*(({**config, "seq": seq, "topic": "old"}, {"compatibilityLevel": "NONE"}) for seq in range(2)))
-    with RegistryApi(topic) as api:
-        api.settle()
-        assert len(topic.history) == 2
-        api.register("a", V1)
-        api.settle()
-        assert [each.value is None for each in topic.history] == [False, False, False, True]

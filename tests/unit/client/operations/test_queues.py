@@ -10,11 +10,10 @@ from typing import Any, cast
 import pytest
 from klamm.client import ConsumerRecord, Producer, TopicPartition
 from klamm.client.admin.share_structs import ShareOffsets, ShareRange, ShareRecordState, ShareSnapshot
-from klamm.client.operations.archive.share_groups import with_new_offsets, with_new_origins
+from klamm.client.operations.archive.share_groups import cut_off
 from klamm.client.operations.dead_letters import DeadLetter, LostJobError, Origin, Sender, job_of, origin_of
 from klamm.client.operations.queues import Backlog, attempts_text, backlog_of
 from klamm.console.records.masks import Mask, mask_of_record
-from klamm.proto.records.codec import build_batch, new_builder, read_batch
 
 DONE, OPEN = ShareRecordState.ACKNOWLEDGED, ShareRecordState.AVAILABLE
 
@@ -92,18 +91,12 @@ def test_a_backlog_says_what_it_lacks() -> None:
     assert attempts_text((3, 0, 1)) == "3 at 1, 1 at 3"
 
 
-def test_a_restore_moves_what_is_done_with_its_records() -> None:
-    ranges = ShareRange(12, 12, OPEN, 2), ShareRange(13, 14, DONE, 0), ShareRange(16, 30, DONE, 0)
-    restored = with_new_offsets(ShareSnapshot(12, ranges), [10, 12, 15, 17, 20])
-    assert restored == ShareSnapshot(1, (ShareRange(1, 1, OPEN, 2), ShareRange(3, 4, DONE, 0)))
-
-
-def test_a_restored_dead_letter_names_its_own_job_or_none() -> None:
-    builder = new_builder(1 << 20)
-    for number, each in enumerate((headers(12), headers(11), headers(12, "elsewhere"))):
-        builder.append(number, 1, None, b"", each)
-    records = with_new_origins(read_batch(bytes(build_batch(builder, 0))), {TopicPartition("mails", 0): [10, 12]})
-    assert [cast(Origin, origin_of(each.headers)).offset for each in records] == [1, -1, 12]
+def test_a_restore_forgets_the_jobs_that_the_backup_lacks() -> None:
+    ranges = ShareRange(12, 12, OPEN, 2), ShareRange(13, 16, DONE, 0), ShareRange(18, 30, DONE, 0)
+    snapshot = ShareSnapshot(12, ranges)
+    assert cut_off(snapshot, 31) == snapshot
+    assert cut_off(snapshot, 15) == ShareSnapshot(12, (ranges[0], ShareRange(13, 14, DONE, 0)))
+    assert cut_off(snapshot, 10) == ShareSnapshot(10)
 
 
 def test_the_masks_of_a_topic_hold_for_its_dead_letters() -> None:

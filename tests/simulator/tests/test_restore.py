@@ -1,0 +1,190 @@
+"""A restore in a simulated cluster keeps offsets, resumes, and leaves topics with other records alone."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, KafkaConfigurationError, KafkaError, NewTopic
+from klamm.client import TopicPartition as Partition
+from klamm.client.operations.archive import archive as archiving
+from klamm.client.operations.archive.archive import Archive
+from klamm.client.operations.archive.backup import back_up
+from klamm.client.operations.archive.restore import restore
+from klamm.proto.records.batch import COMPRESSION_NAMES, batches
+from simulator.lone_client import simulate_client
+
+ORDERS = Partition("orders", 0)
+APPEND_COPY = AsyncAdmin.append_copy
+
+
+class Operator:
+    """Works with the topic `orders`, which has one partition."""
+
+    def __init__(self, settings: dict[str, Any], admin: AsyncAdmin, folder: Path) -> None:
+        self.settings, self.admin, self.folder = settings, admin, folder
+
+    async def write(self, numbers: Iterable[int], transaction: str | None = None) -> None:
+        async with AsyncProducer(**self.settings, transactional_id=transaction) as producer:
+            if transaction:
+                await producer.begin_transaction()
+            for number in numbers:
+                await producer.send_and_wait("orders", b"%03d" % number * 30, b"%d" % number, [("n", b"1")])
+            if transaction:
+                await (producer.commit_transaction() if transaction == "commit" else producer.abort_transaction())
+                await asyncio.sleep(1)  # for the marker, in simulated time
+
+    async def log(self) -> tuple[int, int, list[tuple[Any, ...]]]:
+        """The start, the end and the committed records."""
+        async with AsyncConsumer(**self.settings, isolation_level="read_committed") as consumer:
+            start, end = await consumer.beginning_offsets([ORDERS]), await consumer.end_offsets([ORDERS])
+            consumer.assign([ORDERS])
+            consumer.seek(ORDERS, start[ORDERS])
+            found = []
+            while await consumer.position(ORDERS) < end[ORDERS]:
+                found += (await consumer.poll(100)).get(ORDERS, [])
+        return start[ORDERS], end[ORDERS], [(r.offset, r.timestamp, r.key, r.value, r.headers) for r in found]
+
+    async def back_up_and_delete(self) -> tuple[int, int, list[tuple[Any, ...]]]:
+        await back_up(self.folder, **self.settings)
+        log = await self.log()
+        await self.admin.delete_topics(["orders"])
+        return log
+
+    async def restore(self) -> int:
+        return (await restore(self.folder, **self.settings)).records
+
+    async def restore_a_part(self) -> None:
+        async def append(admin: AsyncAdmin, *arguments: Any, **more: Any) -> int:
+            if arguments[2] > 0:
+                raise InterruptedError
+            return await APPEND_COPY(admin, *arguments, **more)
+
+        with pytest.MonkeyPatch.context() as patch, pytest.raises(InterruptedError):
+            patch.setattr(AsyncAdmin, "append_copy", append)
+            await self.restore()
+
+
+def run(folder: Path, test: Callable[[Operator], Awaitable[None]], topic_settings: Any = None) -> None:
+    async def client(settings: dict[str, Any], _: object) -> None:
+        async with AsyncAdmin(**settings) as admin:
+            await admin.create_topics([NewTopic("orders", 1, 1, topic_configs=topic_settings or {})])
+            await test(Operator(settings, admin, folder))
+
+    simulate_client(client)
+
+
+@pytest.mark.parametrize("start", [0, 4, 12], ids=["in a gap", "moved", "at the end"])
+def test_records_and_groups_keep_their_offsets(start: int, tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        for numbers, transaction in (([0], "abort"), ([2, 3, 4], None), ([5, 6], "commit"), ([8], None)):
+            await me.write(numbers, transaction)
+        await me.write([9, 10], "abort")
+        await me.admin.delete_records({ORDERS: start})
+        groups = {"early": 0, "middle": 7, "ahead": 20}
+        for group, offset in groups.items():
+            await me.admin.alter_consumer_group_offsets(group, {ORDERS: offset})
+        before = await me.back_up_and_delete()
+        assert before[:2] == (start, 12)
+        for count in (len(before[2]), 0):
+            restored = await restore(tmp_path, **me.settings)
+            assert (restored.records, restored.expired, await me.log()) == (count, [], before)
+        committed = [(await me.admin.list_consumer_group_offsets(group))[ORDERS].offset for group in groups]
+        assert committed == [start, max(start, 7), 12]
+        await me.write([12])
+        await back_up(tmp_path, **me.settings)
+        files = [Archive(tmp_path).partition(folder.name, 0) for folder in tmp_path.glob("topics/orders.*")]
+        assert [each.offset for each in files[0].records()] == [*(each[0] for each in before[2]), 12]
+
+    run(tmp_path, test)
+
+
+def test_an_interrupted_restore_is_read_only_and_resumes_with_a_backup_that_has_grown(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        for numbers in (range(3), range(3, 6)):
+            await me.write(numbers)
+            await back_up(tmp_path / "older", **me.settings)
+            await back_up(me.folder, **me.settings)
+        await me.write(range(6, 9))
+        before = await me.back_up_and_delete()
+        await Operator(me.settings, me.admin, tmp_path / "older").restore_a_part()
+        with pytest.raises(KafkaError, match="copy"):
+            await me.write([99])
+        copied = await back_up(me.folder, **me.settings)
+        assert (copied.renamed, [each.partition(":")[0] for each in copied.skipped]) == ({}, ["orders"])
+        assert (await me.restore(), await me.log()) == (6, before)
+        await me.write([9])
+
+    run(tmp_path / "newer", test)
+
+
+def test_a_restore_that_has_skipped_damage_does_not_resume_after_a_repair(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        await me.write(range(6))
+        await me.back_up_and_delete()
+        (path,) = tmp_path.rglob("*.log")
+        intact = path.read_bytes()
+        path.write_bytes(intact[:70] + b"?" + intact[71:])
+        await me.restore_a_part()
+        path.write_bytes(intact)
+        with pytest.raises(KafkaConfigurationError, match="a copy of something else"):
+            await me.restore()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(archiving, "BATCH_BYTES", 300)
+        run(tmp_path, test)
+
+
+@pytest.mark.parametrize("why", ["fewer", "more", "other"])
+def test_a_topic_with_other_records_is_left_alone(why: str, tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        await me.write(range(2))
+        await back_up(tmp_path / "older", **me.settings)
+        await me.write([2])
+        await me.back_up_and_delete()
+        await restore(me.folder if why == "more" else tmp_path / "older", **me.settings)
+        await me.write([] if why == "fewer" else [99])
+        before = await me.log()
+        with pytest.raises(KafkaConfigurationError, match="lacks the newest" if why == "fewer" else "other records"):
+            await me.restore()
+        assert await me.log() == before
+
+    run(tmp_path / "newer", test)
+
+
+@pytest.mark.parametrize(("named", "codec"), [("producer", "gzip"), ("uncompressed", "none"), ("lz4", "lz4")])
+def test_batches_suit_the_topic_and_a_partial_append_is_completed(
+    named: str, codec: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sent = []
+
+    async def append_one(admin: AsyncAdmin, *arguments: Any, **more: Any) -> int:
+        """A new leader may have only the first batch of a request."""
+        for _, header in batches(*arguments[3:] or [b""]):
+            sent.append(header)
+            return await APPEND_COPY(admin, *arguments[:3], arguments[3][: header.size_bytes], **more)
+        return await APPEND_COPY(admin, *arguments, **more)
+
+    async def test(me: Operator) -> None:
+        await me.write(range(12))
+        before = await me.back_up_and_delete()
+        monkeypatch.setattr(AsyncAdmin, "append_copy", append_one)
+        assert (await me.restore(), await me.log()) == (12, before)
+
+    run(tmp_path, test, {"compression.type": named, "max.message.bytes": "500"})
+    assert {(COMPRESSION_NAMES[each.compression], each.producer_id) for each in sent} == {(codec, -1)}
+    assert len(sent) > 1 and max(each.size_bytes for each in sent) <= 500
+
+
+def test_a_backup_copies_dead_letters_before_their_jobs(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        letters = NewTopic("rejected", 1, 1, topic_configs={"errors.deadletterqueue.group.enable": "true"})
+        await me.admin.create_topics([letters])
+        said: list[str] = []
+        await back_up(tmp_path, (), said.append, **me.settings)
+        assert [each.partition(":")[0] for each in said] == ["rejected", "orders"]
+
+    run(tmp_path, test)
