@@ -144,9 +144,9 @@ _DEFINITIONS: Final = (
         "string",
         printable,
         "",
-        "Makes the topic a read-only copy of the source that this names, without retention. `klamm migrate copy` and "
-        "`klamm restore` set it when they create a topic. Later, it can only be removed, as `klamm migrate promote` "
-        "does.",
+        "Makes the topic a read-only copy of the source that this names, without retention. `klamm migrate copy` sets "
+        "it when it creates a topic, and `klamm restore` while it fills one. Otherwise it can only be removed, as "
+        "`klamm migrate promote` does.",
         "",
     ),
     ConfigKey(

@@ -11,18 +11,21 @@ from typing import Final
 COPY_OF: Final = "klamm.copy.of"
 """The setting that makes a topic a copy. Its value names the source, and removing it promotes the topic.
 
-It can only be set when the topic is created, because the controllers cannot know that a topic has no records. To make a
-copy of an empty topic that exists, delete the topic and create it again.
+It can only be set when the topic is created, because the controllers cannot know that a topic has no records.
 """
+RESTORE_PREFIX: Final = "backup "
+"""How its value begins during a restore. A topic that exists can get such a value: the restore then asks the leaders
+whether it is still empty. Deleting it and creating it again could lose a record that a producer has just written."""
 
 
 def read_only_message(topic: str) -> str:
     """The error message for any other write."""
-    return f"The topic {topic!r} is a read-only copy. To write to it, run `klamm migrate promote {topic}`"
+    return f"The topic {topic!r} is a read-only copy. Run `klamm migrate promote {topic}`, or finish `klamm restore`"
 
 
-def copy_setting_error(before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
+def copy_setting_error(before: Mapping[str, str], after: Mapping[str, str], *, is_internal: bool) -> str | None:
     """Returns a message for the user if a topic's own settings must not change like this, otherwise None."""
-    if after.get(COPY_OF, "") in ("", before.get(COPY_OF)):
+    old, new = before.get(COPY_OF, ""), after.get(COPY_OF, "")
+    if new in ("", old) or (not old and new.startswith(RESTORE_PREFIX) and not is_internal):
         return None
     return f"{COPY_OF} can only be set when a topic is created. Later, it can only be removed"

@@ -73,7 +73,7 @@ class AsyncRecordAdmin:
     ) -> int:
         """Appends record batches of another log at their own offsets, and returns the committed end of the partition.
 
-        The topic must have been created with the setting `klamm.copy.of`; an existing topic cannot get it. Nothing is
+        The topic must have the setting `klamm.copy.of`, which it usually gets when it is created. Nothing is
         appended unless the partition ends at `expected_end`. So a retry doubles nothing, and -1 only asks for the end.
         A leader change may keep only the first batches: always go on from the end that is returned.
 

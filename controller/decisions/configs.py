@@ -31,6 +31,7 @@ from ...cluster.topic_config import (
     TOPIC_CONFIG_KEYS,
     TopicConfig,
     conflict,
+    is_internal_topic,
     topic_name_error,
     validate_key,
 )
@@ -153,7 +154,7 @@ def _changes(
     if resource.resource_type == CONFIG_RESOURCE_TOPIC:
         after = {name: value for name, value in {**stored, **wanted}.items() if value is not None}
         problem = conflict(after) or binding_error(resource.resource_name, stored, after)
-        problem = problem or copy_setting_error(stored, after)
+        problem = problem or copy_setting_error(stored, after, is_internal=is_internal_topic(resource.resource_name))
         if problem is not None:
             return ItemError(ErrorCode.INVALID_CONFIG, problem)
     elif len(stored.keys() | wanted.keys()) > DYNAMIC_KEYS_MAX and any(

@@ -42,8 +42,6 @@ MANIFEST: Final = "cluster.json"
 _MANIFEST_COPY: Final = "topics/cluster.json~"
 """No topic can have this name."""
 CREDENTIALS: Final = "credentials.json"
-SOURCE_PREFIX: Final = "backup "
-"""How `klamm.copy.of` begins in a topic that is being restored."""
 _LOCK: Final = "lock"
 _KEYS: Final = ("salt", "stored_key", "server_key")
 BATCH_BYTES: Final = 512 * 1024

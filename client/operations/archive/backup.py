@@ -12,7 +12,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Final, TypeVar
 
-from ....proto.copies import COPY_OF
+from ....proto.copies import COPY_OF, RESTORE_PREFIX
 from ....proto.delays import INBOX_SUFFIX
 from ....proto.errors import (
     ClusterAuthorizationFailedError,
@@ -31,7 +31,7 @@ from ...async_consumer import AsyncConsumer
 from ...queue_settings import TAKES_DEAD_LETTERS
 from ...structs import ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
 from ..offset_reset import SHARE
-from .archive import LIFETIME_SETTINGS, SOURCE_PREFIX, Archive, ArchivedPartition, ArchivedTopic, Manifest
+from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
 from .comparison import SILENT_S_MAX, compare
 from .repair import repair
 from .schema_log import SCHEMAS_TOPIC
@@ -193,7 +193,7 @@ async def _chosen(
 
 async def _is_being_restored(admin: AsyncAdmin, topic: str) -> bool:
     """A part of a topic must not take the name of its complete copy in the backup."""
-    return (await read_topic_settings(admin, topic)).get(COPY_OF, "").startswith(SOURCE_PREFIX)
+    return (await read_topic_settings(admin, topic)).get(COPY_OF, "").startswith(RESTORE_PREFIX)
 
 
 def _has_dead_letters(topic: ArchivedTopic | None) -> bool:

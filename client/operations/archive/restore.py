@@ -51,7 +51,7 @@ async def restore(
     If `with_schemas` is set, the topic of the schema registry comes back too, before the others.
 
     :raises KafkaConfigurationError: there is no backup, a topic has other records already, or a group whose offsets
-        would be changed has members; nothing was changed
+        would be changed has members; nothing was changed, unless the topic got those records during the restore
     """
     archive = Archive(folder)
     manifest = archive.read()

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
-from ....proto.copies import COPY_OF
+from ....proto.copies import COPY_OF, RESTORE_PREFIX
 from ....proto.delays import INBOX_SUFFIX
-from ....proto.errors import KafkaConfigurationError, KafkaError
+from ....proto.errors import KafkaConfigurationError, KafkaError, PolicyViolationError
 from ....proto.identifiers import TopicId, TopicPartition
 from ....proto.records.batch import filler, set_offset_and_epoch
 from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder
@@ -19,13 +21,14 @@ from ...async_consumer import AsyncConsumer
 from ...consume.positions import EARLIEST, LATEST
 from ...producer import AsyncProducer
 from ...structs import ConfigResource, NewTopic, TopicInfo
-from .archive import LIFETIME_SETTINGS, SOURCE_PREFIX, Archive, ArchivedTopic
+from .archive import LIFETIME_SETTINGS, Archive, ArchivedTopic
 from .backup import Copied, read_range
 from .comparison import content_of
 from .schema_log import SCHEMAS_TOPIC, is_schema_log, without_lost_races
 from .settings import read_topic_settings
 
 _BATCH_BYTES: Final = 16 * 1024  # the usual `batch.size`: a share group gives a whole batch to one member
+_ATTEMPTS: Final = 300
 _COMPARED_OFFSETS: Final = 10_000  # at the end of each partition
 
 
@@ -35,11 +38,11 @@ class TopicRestore:
     def __init__(self, archive: Archive, topic: ArchivedTopic, admin: AsyncAdmin) -> None:
         self._archive, self._topic, self._admin = archive, topic, admin
         self._files = {TopicPartition(topic.name, n): archive.partition_of(topic, n) for n in range(topic.partitions)}
-        self._has_schemas = is_schema_log(archive, topic)
+        self._has_schemas, self._must_be_empty = is_schema_log(archive, topic), False
         self.logs: Final = {each: archive.offsets(topic, each.partition) for each in self._files}
         self.damage: Final = archive.damage(topic)
         # The name stays when the backup grows. It changes after a repair, because skipped records cannot be added.
-        self._source = f"{SOURCE_PREFIX}{topic.folder}/{zlib.crc32(repr(self.damage).encode(), topic.stamp):08x}"
+        self._source = f"{RESTORE_PREFIX}{topic.folder}/{zlib.crc32(repr(self.damage).encode(), topic.stamp):08x}"
         # A backup does not know the producers' codecs, and gzip is the only one that all client libraries have.
         named = topic.settings.get("compression.type", "producer")
         self._codec = {"producer": "gzip", "uncompressed": None}.get(named, named)
@@ -54,10 +57,11 @@ class TopicRestore:
         ends = await self._offsets(LATEST)
         is_longer = any(ends[each] > log.stop for each, log in self.logs.items())
         if source := (await read_topic_settings(self._admin, there.name)).get(COPY_OF):
-            if source != self._source or is_longer:
+            if source != self._source or is_longer or await self._count_common(there, consumer, ends) is None:
                 raise self._refusal(f"as a copy of something else ({source})")
             return True
         if not any(ends.values()):
+            self._must_be_empty = True
             return any(log.stop for log in self.logs.values())
         if self._has_schemas:  # the registry may have gone on since, and compaction may have left little to compare
             common = await self._count_common(there, consumer, ends)
@@ -77,18 +81,22 @@ class TopicRestore:
 
     async def run(self, there: TopicInfo | None, settings: dict[str, str], replication_factor: int) -> int:
         """Makes the topic a copy with these settings, fills it, and opens it. Returns the number of new records."""
-        name, settings = self._topic.name, {**settings, COPY_OF: self._source}
+        name, as_copy = self._topic.name, {COPY_OF: self._source}
         if there is None:
-            await self._admin.create_topics([NewTopic(name, len(self.logs), replication_factor, {}, settings)])
-            (there,) = await self._admin.describe_topics([name])
-        else:  # a retention of its own might delete the records
-            await self._admin.alter_configs(
-                [ConfigResource("TOPIC", name, dict.fromkeys(LIFETIME_SETTINGS) | settings)]
+            await self._admin.create_topics(
+                [NewTopic(name, len(self.logs), replication_factor, {}, settings | as_copy)]
             )
+            (there,) = await self._admin.describe_topics([name])
+        else:
+            await self._alter(as_copy)
+            if any([await self._end(each, there.topic_id) for each in self.logs]) and self._must_be_empty:
+                await self._alter({COPY_OF: None})
+                raise self._refusal("and has just got records from a producer")
+            await self._alter(dict.fromkeys(LIFETIME_SETTINGS) | settings)  # its own retention might be shorter
         limits = await read_topic_settings(self._admin, name)
         batch_bytes = min(_BATCH_BYTES, int(limits["max.message.bytes"]), int(limits["segment.bytes"]))
         counts = [await self._fill(partition, there.topic_id, batch_bytes) for partition in self.logs]
-        await self._admin.alter_configs([ConfigResource("TOPIC", name, {COPY_OF: None})])
+        await self._alter({COPY_OF: None})
         return sum(counts)
 
     async def loses_records(self) -> bool:
@@ -116,7 +124,7 @@ class TopicRestore:
         return count
 
     async def _fill(self, partition: TopicPartition, topic_id: TopicId, batch_bytes: int) -> int:
-        log, count, end = self.logs[partition], 0, await self._admin.append_copy(partition, topic_id, -1)
+        log, count, end = self.logs[partition], 0, await self._end(partition, topic_id)
         while end < log.stop:
             for saved in self._files[partition].batches(since=end):
                 if records := without_lost_races(saved, self._topic) if self._has_schemas else saved:
@@ -150,6 +158,17 @@ class TopicRestore:
         if left_out.skipped:
             raise KafkaError(f"{there.name} cannot be compared with the backup: {left_out.skipped[0]}")
         return count
+
+    async def _end(self, partition: TopicPartition, topic_id: TopicId) -> int:
+        """Returns the end of the log once its leader knows that the topic is a copy, and so refuses producers."""
+        for _ in range(_ATTEMPTS):
+            with suppress(PolicyViolationError):
+                return await self._admin.append_copy(partition, topic_id, -1)
+            await asyncio.sleep(0.1)
+        raise KafkaError(f"the leader of {partition} does not know that it is being restored; run this again")
+
+    async def _alter(self, settings: Mapping[str, str | None]) -> None:
+        await self._admin.alter_configs([ConfigResource("TOPIC", self._topic.name, settings)])
 
     async def _offsets(self, timestamp: int) -> dict[TopicPartition, int]:
         found = await self._admin.list_offsets(dict.fromkeys(self.logs, timestamp))

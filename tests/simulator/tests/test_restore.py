@@ -11,6 +11,7 @@ import pytest
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, KafkaConfigurationError, KafkaError, NewTopic
 from klamm.client import TopicPartition as Partition
 from klamm.client.operations.archive import archive as archiving
+from klamm.client.operations.archive import restore as restoring
 from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
@@ -95,9 +96,8 @@ def test_records_and_groups_keep_their_offsets(start: int, tmp_path: Path) -> No
         committed = [(await me.admin.list_consumer_group_offsets(group))[ORDERS].offset for group in groups]
         assert committed == [start, max(start, 7), 12]
         await me.write([12])
-        await back_up(tmp_path, **me.settings)
-        files = [Archive(tmp_path).partition(folder.name, 0) for folder in tmp_path.glob("topics/orders.*")]
-        assert [each.offset for each in files[0].records()] == [*(each[0] for each in before[2]), 12]
+        copied = await back_up(tmp_path, **me.settings)
+        assert (copied.records, copied.missed, list(copied.renamed)) == (len(before[2]) + 1, 0, ["orders"])
 
     run(tmp_path, test)
 
@@ -125,7 +125,7 @@ def test_a_restore_that_has_skipped_damage_does_not_resume_after_a_repair(tmp_pa
     async def test(me: Operator) -> None:
         await me.write(range(6))
         await me.back_up_and_delete()
-        (path,) = tmp_path.rglob("*.log")
+        (path,) = Archive(tmp_path).partition("orders", 0).files()
         intact = path.read_bytes()
         path.write_bytes(intact[:70] + b"?" + intact[71:])
         await me.restore_a_part()
@@ -153,6 +153,29 @@ def test_a_topic_with_other_records_is_left_alone(why: str, tmp_path: Path) -> N
         assert await me.log() == before
 
     run(tmp_path / "newer", test)
+
+
+@pytest.mark.parametrize("is_written_to", [False, True])
+def test_an_empty_topic_is_filled_unless_a_producer_is_quicker(
+    is_written_to: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(me: Operator) -> None:
+        await me.write(range(3))
+        await me.admin.alter_consumer_group_offsets("readers", {ORDERS: 2})
+        before = await me.back_up_and_delete()
+        await me.admin.create_topics([NewTopic("orders", 1, 1)])
+        await me.admin.alter_consumer_group_offsets("readers", {ORDERS: 0})
+        if is_written_to:
+            monkeypatch.setattr(restoring, "_check_groups", lambda *_: me.write([99]))
+            with pytest.raises(KafkaConfigurationError, match="just got records"):
+                await me.restore()
+            await me.write([100])
+            assert [each[2] for each in (await me.log())[2]] == [b"99", b"100"]
+        else:
+            assert (await me.restore(), await me.log()) == (3, before)
+            assert (await me.admin.list_consumer_group_offsets("readers"))[ORDERS].offset == 2
+
+    run(tmp_path, test)
 
 
 @pytest.mark.parametrize(("named", "codec"), [("producer", "gzip"), ("uncompressed", "none"), ("lz4", "lz4")])
