@@ -131,7 +131,7 @@ def find_hanging(
         return
     columns = ("topic", "partition", "first offset", "records waiting", "open since", "transactional id", "client id")
     print_table((*columns, "host", "producer id", "state"), [_open_row(entry) for entry in found])
-    if hanging := [entry for entry in found if entry.is_hanging]:
+    if hanging := [entry for entry in found if state_of(entry) == "hangs"]:
         (topic, number), producer_id = hanging[0].topic_partition, hanging[0].producer.producer_id
         say(
             "A transaction that hangs stays open until you abort it: "
@@ -253,6 +253,7 @@ def _open_document(entry: OpenTransaction) -> dict[str, Any]:
         "since_ms": entry.since_ms,
         "is_hanging": entry.is_hanging,
         "is_hidden": entry.is_hidden,
+        "is_copied": entry.is_copied,
         "producer": entry.producer._asdict(),
         "transaction": None if entry.transaction is None else _document(entry.transaction),
     }

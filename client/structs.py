@@ -233,6 +233,7 @@ class TopicInfo(NamedTuple):
     is_internal: bool
     partitions: tuple[PartitionInfo, ...]
     delays_for: UUID | None = None  # if it is an inbox or a ladder: the id of the topic whose delayed records it keeps
+    is_copy: bool = False  # it has the setting `klamm.copy.of`, and is read-only until it is promoted
 
     @property
     def main_topic(self) -> str:
@@ -487,6 +488,7 @@ class OpenTransaction(NamedTuple):
     producer: ProducerState
     transaction: TransactionDescription | None  # None: it hangs, or is hidden
     is_hidden: bool = False  # it may have a transactional id, but this client may not describe all of them
+    is_copied: bool = False  # the topic is a copy, so the marker may still come from its source
 
     @property
     def since_ms(self) -> int:

@@ -42,6 +42,7 @@ from ..proto.errors import ErrorCode
 from ..proto.identifiers import NONE_ID, BrokerId, ControllerEpoch, NodeId
 from ..proto.metadata_pb2 import MetadataRecord
 from .change_audit import log_changes
+from .decisions.activation import first_producer_id
 from .decisions.features import update_problem
 from .decisions.file_settings import file_records
 from .decisions.limits import ENTRIES_PER_COMMAND_MAX
@@ -295,6 +296,8 @@ class ActiveController:
             damaged = self._damaged_replicas()
             for entry in command.alter_partition_reassignments.partitions:
                 entry.is_target_damaged = is_target_damaged(self._machine.image, entry, damaged)
+        elif kind == "allocate_producer_ids":
+            command.allocate_producer_ids.first_producer_id = first_producer_id(command.seed)
         elif kind == "alter_scram_credentials":
             command.alter_scram_credentials.proposed_secret = secrets.token_bytes(SECRET_BYTES)
 

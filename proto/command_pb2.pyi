@@ -338,15 +338,12 @@ class BecomeControllerCommand(_message.Message):
     PROPOSED_CLUSTER_ID_FIELD_NUMBER: _builtins.int
     FIRST_USERS_FIELD_NUMBER: _builtins.int
     PROPOSED_SECRET_FIELD_NUMBER: _builtins.int
-    FIRST_PRODUCER_ID_FIELD_NUMBER: _builtins.int
     controller_id: _builtins.int
     controller_epoch: _builtins.int
     """the Raft term"""
     proposed_cluster_id: _builtins.str
     """taken if the cluster has none yet"""
     proposed_secret: _builtins.bytes
-    first_producer_id: _builtins.int
-    """taken if the cluster has no range of producer ids yet"""
     @_builtins.property
     def first_users(self) -> _containers.RepeatedCompositeFieldContainer[_security_pb2.ScramCredential]:
         """Only for a new cluster: users that can log in from the start (KIP-900), and the secret that logins need."""
@@ -359,11 +356,10 @@ class BecomeControllerCommand(_message.Message):
         proposed_cluster_id: _builtins.str = ...,
         first_users: _abc.Iterable[_security_pb2.ScramCredential] | None = ...,
         proposed_secret: _builtins.bytes = ...,
-        first_producer_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "first_producer_id", b"first_producer_id", "first_users", b"first_users", "proposed_cluster_id", b"proposed_cluster_id", "proposed_secret", b"proposed_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "first_users", b"first_users", "proposed_cluster_id", b"proposed_cluster_id", "proposed_secret", b"proposed_secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1208,17 +1204,21 @@ class AllocateProducerIdsCommand(_message.Message):
 
     BROKER_ID_FIELD_NUMBER: _builtins.int
     BROKER_EPOCH_FIELD_NUMBER: _builtins.int
+    FIRST_PRODUCER_ID_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
+    first_producer_id: _builtins.int
+    """random, from the active controller; taken if the cluster has no range of ids yet"""
     def __init__(
         self,
         *,
         broker_id: _builtins.int = ...,
         broker_epoch: _builtins.int = ...,
+        first_producer_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "first_producer_id", b"first_producer_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -284,14 +284,12 @@ class PartitionLog:
         gaps: bool = False,
         cleaned_by: int = 0,
         cleaned_by_epoch: LeaderEpoch | None = None,
-        is_from_source: bool = False,
     ) -> None:
         """Appends batches as the leader wrote them. All are checked before the first byte is written.
 
         `gaps`: the leader's log was compacted, so offsets may be missing. The records that replaced the missing ones
         lie below `cleaned_by`, and the last of them has the epoch `cleaned_by_epoch` (None: that of the last batch
-        here). `is_from_source`: this is the leader of a copy. Its source has those records, so any tail of the log can
-        be truncated and copied again.
+        here).
 
         An epoch counts as beginning where the batch before its first one ends. After a gap it may really have begun
         later. But a replica that asks where the previous epoch ends must not be told to keep its own records in the
@@ -323,10 +321,7 @@ class PartitionLog:
         try:
             if self.segments.active.indexes_unloaded:
                 self._reader.load_indexes(self.segments.active)
-            is_compacted = has_gap or (gaps and any(map(lacks_records, headers)))
-            if is_compacted and is_from_source:
-                self.state.allow_gaps(0)
-            elif is_compacted:
+            if has_gap or (gaps and any(map(lacks_records, headers))):
                 self.producer_states.batch_missing()
                 last = headers[-1]
                 if cleaned_by <= last.next_offset or cleaned_by_epoch is None:

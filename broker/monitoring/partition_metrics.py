@@ -126,6 +126,8 @@ def replica_families(partitions: Partitions) -> Iterator[Family]:
         "Replicas whose log has failed.",
         sum(partition.failure is not None for partition in replicas),
     )
+    copies = sum(bool(partition.config.klamm_copy_of) for partition, _ in led)
+    yield gauge("klamm_copy_partitions", "Partitions that this broker leads and that are read-only copies.", copies)
     traffic = partitions.traffic
     yield counter(f"{prefix}isrshrinks_total", "How often a led partition's ISR shrank.", traffic.isr_shrinks)
     yield counter(f"{prefix}isrexpands_total", "How often a led partition's ISR grew.", traffic.isr_expands)

@@ -69,7 +69,16 @@ async def append_copy(
         if jumps or not leader.produced_batches:
             audit()
         _append(partition, leader, request)
-    end_offset = partition.log.log_end_offset
+    end_offset = await _committed_end(replicas, leader, timeout_ms)
+    if jumps and request.start_offset <= end_offset:  # also in a retry, whose first attempt may have ended before this
+        (deleted,) = await replicas.delete_records([RecordDeletion(name, request.start_offset)], timeout_ms)
+        if deleted.error:
+            raise RequestTimedOutError(f"not all replicas have moved their start yet ({deleted.error.name})")
+    return end_offset
+
+
+async def _committed_end(replicas: ReplicaManager, leader: LeaderReplica, timeout_ms: int) -> Offset:
+    end_offset = leader.state.log_end_offset
     if leader.state.high_watermark < end_offset:
         committed: asyncio.Future[list[ProduceOutcome]] = asyncio.get_running_loop().create_future()
         replicas.appender.wait_for_isr(
@@ -77,10 +86,6 @@ async def append_copy(
         )
         if error := (await committed)[0].error:
             raise error_for(error)
-    if jumps and request.start_offset <= end_offset:  # also in a retry, whose first attempt may have ended before this
-        (deleted,) = await replicas.delete_records([RecordDeletion(name, request.start_offset)], timeout_ms)
-        if deleted.error:
-            raise RequestTimedOutError(f"not all replicas have moved their start yet ({deleted.error.name})")
     return end_offset
 
 

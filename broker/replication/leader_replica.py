@@ -244,7 +244,7 @@ class LeaderReplica:
         if log.disk.free_bytes - len(batches) < log.disk.client_floor:
             log.disk.check(is_copy=False, is_own_state=False)
         try:
-            log.append_as_follower(memoryview(batches), now_ms=clock.wall_ms(), gaps=gaps, is_from_source=True)
+            log.append_as_follower(memoryview(batches), now_ms=clock.wall_ms(), gaps=gaps)
         finally:
             if log.log_end_offset > end_offset:
                 if clock.wall_ms() >= self.append_times.next_ms:

@@ -10,6 +10,7 @@ from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, 
 from ...cluster.topic_config import is_internal_topic, missing_topic_error
 from ...proto import broker_pb2, metadata_pb2
 from ...proto.controller_pb2 import BrokerDisk
+from ...proto.copies import COPY_OF
 from ...proto.delays import BINDING
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_LISTENER, NODES_LISTENER, NONE_ID, BrokerId
@@ -61,6 +62,7 @@ def describe_topic(image: MetadataImage, topic: TopicImage) -> broker_pb2.TopicD
         partitions=[describe_partition(image, partition) for partition in topic.partitions],
         is_internal=is_internal_topic(topic.name),
         delays_for=image.topic_overrides(topic.name).get(BINDING, ""),
+        is_copy=bool(image.topic_overrides(topic.name).get(COPY_OF)),
     )
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.process.time_slice import TimeSlice
 from ...proto import broker_pb2
+from ...proto.copies import COPY_OF
 from ...proto.delays import BINDING
 from ...proto.identifiers import BrokerId, TopicId
 from .description import describe_brokers, describe_missing_topic, describe_topic
@@ -47,7 +48,8 @@ class MetadataDescriptions:
 
     def _topic(self, image: MetadataImage, topic: TopicImage) -> broker_pb2.TopicDescription:
         known = self._known.get(topic.topic_id)
-        binding = image.topic_overrides(topic.name).get(BINDING, "")
-        if known is None or known[0] is not topic or known[1].delays_for != binding:
+        settings = image.topic_overrides(topic.name)
+        shown = settings.get(BINDING, ""), bool(settings.get(COPY_OF))
+        if known is None or known[0] is not topic or (known[1].delays_for, known[1].is_copy) != shown:
             known = self._known[topic.topic_id] = (topic, describe_topic(image, topic))
         return known[1]

@@ -154,7 +154,8 @@ class AsyncAdmin(
             partitions = sorted(topic.partitions, key=lambda entry: entry.partition)
             infos = tuple(partition_info(topic.name, entry) for entry in partitions)
             delays_for = UUID(topic.delays_for) if topic.delays_for else None
-            described.append(TopicInfo(topic.name, UUID(bytes=topic.topic_id), topic.is_internal, infos, delays_for))
+            topic_id = UUID(bytes=topic.topic_id)
+            described.append(TopicInfo(topic.name, topic_id, topic.is_internal, infos, delays_for, topic.is_copy))
         return described
 
     async def describe_cluster(self, *, broker_id: int | None = None) -> ClusterInfo:

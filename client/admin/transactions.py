@@ -149,6 +149,7 @@ class AsyncTransactionAdmin:
                 continue  # it ended between the requests
             if owner is None and sees_all is None:
                 sees_all = await self._may_describe_all()
+            topic = self._client().cache.topic(described.topic)
             transactions.append(
                 OpenTransaction(
                     topic_partition,
@@ -158,6 +159,7 @@ class AsyncTransactionAdmin:
                     _producer(producer),
                     owner,
                     is_hidden=owner is None and not sees_all,
+                    is_copied=topic is not None and topic.is_copy,
                 )
             )
         return sorted(transactions, key=lambda entry: (entry.since_ms, entry.topic_partition))

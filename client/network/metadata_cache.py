@@ -163,7 +163,7 @@ def _topic(description: TopicDescription, end_offset: int, known: _Topic | None)
         partitions.append(info)
     leaders = tuple(None if entry.leader is None else Leader(entry.leader, entry.leader_epoch) for entry in partitions)
     delays_for = UUID(description.delays_for) if description.delays_for else None
-    topic = TopicInfo(name, topic_id, description.is_internal, tuple(partitions), delays_for)
+    topic = TopicInfo(name, topic_id, description.is_internal, tuple(partitions), delays_for, description.is_copy)
     return _Topic(topic, leaders, end_offset, serialized)
 
 

@@ -15,7 +15,9 @@ def is_ending(owner: TransactionDescription) -> bool:
 
 
 def state_of(entry: OpenTransaction) -> str:
-    """Returns "open", "ends", "hangs" or "hidden"."""
+    """Returns "open", "ends", "hangs", "hidden" or "copied"."""
+    if entry.is_copied:
+        return "copied"
     if entry.transaction is None:
         return "hidden" if entry.is_hidden else "hangs"
     return "ends" if is_ending(entry.transaction) else "open"
@@ -38,6 +40,10 @@ def hanging_transaction(found: Iterable[OpenTransaction], where: TopicPartition,
         raise KafkaError(
             f"the transaction belongs to transactional id {name!r} and may have other partitions; abort all of it "
             f"with: klamm transactions abort {name}"
+        )
+    if entry.is_copied:
+        raise KafkaError(
+            f"{where} is a copy: end the transaction at its source, or run `klamm migrate promote --force`"
         )
     if entry.is_hidden:
         raise KafkaError(

@@ -19,6 +19,7 @@ from .security import SECRET_BYTES, decide_credential
 
 _CLUSTER_ID: Final = re.compile(r"[A-Za-z0-9_-]{22}")
 _PRODUCER_ID_END: Final = 2**63 - 1
+_PRODUCER_ID_RANGE: Final = 2**32
 
 
 def decide_become_controller(
@@ -51,6 +52,14 @@ def decide_become_controller(
     return ControllerResult(tuple(records), CommandResponse())
 
 
+def first_producer_id(random_number: int) -> int:
+    """Where a cluster begins to count, so that no batch that is copied from another one has one of its ids (rule 48).
+
+    Kafka counts from 0. The ids stay below 2**53, up to which JavaScript's numbers are exact.
+    """
+    return (1 + random_number % (2**53 // _PRODUCER_ID_RANGE - 1)) * _PRODUCER_ID_RANGE
+
+
 def decide_allocate_producer_ids(
     image: MetadataImage, command: command_pb2.AllocateProducerIdsCommand
 ) -> ControllerResult:
@@ -58,7 +67,9 @@ def decide_allocate_producer_ids(
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
-    start = image.next_producer_id
+    start: int = image.next_producer_id
+    if start < _PRODUCER_ID_RANGE:
+        start = max(start, command.first_producer_id)
     if start > _PRODUCER_ID_END - PRODUCER_ID_BLOCK_SIZE:
         return refused(ErrorCode.UNKNOWN_SERVER_ERROR, "every producer id has been given away")
     record = producer_ids_record(

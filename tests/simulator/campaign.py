@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from simulator.run import run_plan
 from simulator.schedule import draw_mixed
 from simulator.shrink import kind_of, shrink
-from simulator.worlds import delays, shares, streams_group
+from simulator.worlds import copies, delays, shares, streams_group
 from simulator.worlds.transactions import play
 
 FOLDER: Final = Path(__file__).parents[2] / "build" / "simulator"
@@ -30,6 +30,7 @@ GROUP_WORLDS: Final[dict[str, Callable[[int], Any]]] = {
     "streams": streams_group.play,
     "share": shares.play,
     "delays": delays.play,
+    "copies": copies.play,
 }
 """Each plays a seed, and returns a world with `story`, `fault_count` and `now_ms`. An error has the story as a note."""
 
@@ -114,14 +115,14 @@ def run_seeds(seeds: Iterable[int], damage: Kinds = None, only: str | None = Non
         gc.freeze()  # imported modules stay: the collection after each run can skip them
         gc.disable()  # that one collection is enough, for the histories that came before, too
     results = []
-    for seed in seeds:
+    for index, seed in enumerate(seeds):
         if only is not None:
             results.append(_run_group(only, seed))
             gc.collect()
             continue
         results.append(_run_cluster(seed, damage))
         results += map(_run_history, histories_of(seed))
-        results += (_run_group(world, seed) for world in GROUP_WORLDS)
+        results += (_run_group(world, seed) for world in GROUP_WORLDS if world != "copies" or index == 0)  # it is slow
     return results
 
 
@@ -178,7 +179,7 @@ def campaign(seeds: range, jobs: int, damage: Kinds = None, only: str | None = N
         count = sum(result.transactions or 0 for result in histories)
         print(f"{_summary(histories, 'histories of transactions')}, {count} transactions")
     for world in GROUP_WORLDS if only is None else (only,):
-        print(_summary([result for result in results if result.world == world], f"histories of a {world} group"))
+        print(_summary([result for result in results if result.world == world], f"histories of the world {world!r}"))
     FOLDER.mkdir(parents=True, exist_ok=True)
     for result in failed[:5]:
         path = FOLDER / f"{result.name.replace(' ', '-')}.txt"

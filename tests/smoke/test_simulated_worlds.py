@@ -8,6 +8,7 @@ import pytest
 from simulator.tests import (
     test_classic_groups,
     test_consumer_group_ownership,
+    test_copies,
     test_delays,
     test_kafka_clients,
     test_leader_changes,
@@ -29,6 +30,7 @@ WORLDS: dict[str, Callable[[int], object]] = {
     "consumer_group": (
         test_consumer_group_ownership.test_rule_22_no_two_members_own_a_partition_whatever_is_lost_repeated_or_crashes
     ),
+    "copies": test_copies.test_rule_48_a_copy_equals_its_source_whoever_leads,
     "delays": test_delays.test_d1_d2_d3_d4_and_d5_hold_whatever_is_killed_moved_or_refused,
     "one_partition": test_leader_changes.test_rules_2_3_and_4_hold_whoever_leads_and_whatever_was_deleted,
     "quorum": test_quorum.play,

@@ -207,7 +207,8 @@ class SegmentScan:
         if end == self._size and self._end_offset is not None:
             # The segment may also have lost its end. But it is unlikely that just one bit makes the difference then.
             fitting = self._end_offset - header.last_offset_delta - 1
-            if (fitting ^ base_offset).bit_count() == 1:
+            could_fit = self._end_offset - 1 - self._base_offset <= RELATIVE_OFFSET_MAX  # otherwise a far gap follows
+            if could_fit and (fitting ^ base_offset).bit_count() == 1:
                 return f"its base offset is {base_offset}, not {fitting}", position
             return "", position
         overlaps = following is not None and following.base_offset < header.next_offset

@@ -89,6 +89,7 @@ class TopicStatus:
     partitions: int
     under_replicated: tuple[int, ...]
     offline: tuple[int, ...]
+    is_copy: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +161,11 @@ class ClusterStatus:
     @property
     def notes(self) -> list[str]:
         """Returns remarks that are not faults, such as records that were set aside, and the latest repairs."""
-        return [*([_TEST_CLUSTER] if self.is_test_cluster else []), *note_lines(self.reported)]
+        notes = [_TEST_CLUSTER] if self.is_test_cluster else []
+        if copies := [topic.topic for topic in self.topics or () if topic.is_copy]:
+            names = ", ".join(copies[:10]) + (f" and {len(copies) - 10} more" if copies[10:] else "")
+            notes.append(f"these topics are copies, and read-only until `klamm migrate promote`: {names}")
+        return [*notes, *note_lines(self.reported)]
 
     def to_json(self) -> dict[str, Any]:
         """Returns plain values for JSON."""
@@ -238,4 +243,5 @@ def _topic(topic: TopicDescription) -> TopicStatus:
         partitions=len(topic.partitions),
         under_replicated=tuple(p.partition for p in topic.partitions if is_under_replicated(p)),
         offline=tuple(p.partition for p in topic.partitions if p.leader_id < 0),
+        is_copy=topic.is_copy,
     )

@@ -19,4 +19,5 @@ def topic_state(topic: TopicInfo, full_brokers: Container[int | None], reported:
     under = sum(map(is_under_replicated, topic.partitions))
     problems = [f"{offline} offline"] * bool(offline) + [f"{under} under-replicated"] * bool(under)
     problems += [f"{full} on a full disk"] * bool(full)
-    return ", ".join([*problems, *fault_counts(topic.name, reported)]) or HEALTHY
+    state = ", ".join([*problems, *fault_counts(topic.name, reported)]) or HEALTHY
+    return f"{state}, read-only copy" if topic.is_copy else state

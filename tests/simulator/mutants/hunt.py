@@ -141,6 +141,7 @@ def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] 
         with mutant.planted() if is_planted else nullcontext():
             worlds = {"transactions": _play, "shares": _share, "streams": _stream}
             worlds["delays"] = lambda seed: _share(seed, "delays")
+            worlds["copies"] = lambda seed: _share(seed, "copies")
             worlds |= {"quorum": _change_quorum, "recovery": _recover, "power": _cut_power}
             error = _run(seed, mutant) if mutant.world == "cluster" else worlds[mutant.world](seed)
     except Endless:

@@ -8,12 +8,14 @@ from collections.abc import Awaitable, Callable
 import pytest
 from harness.keyed_logs import keyed_batch
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, ConfigResourceType, NewTopic
+from klamm.client.operations.transactions import state_of
 from klamm.client.structs import AbortTransactionSpec
 from klamm.proto.copies import COPY_OF
 from klamm.proto.errors import (
     InvalidConfigurationError,
     InvalidRecordError,
     KafkaError,
+    KafkaStorageError,
     PolicyViolationError,
     UnsupportedForMessageFormatError,
 )
@@ -78,11 +80,11 @@ class Copy:
         await self.world.until(lambda: all(each.serving for each in self.world.brokers.values()), "they start")
 
 
-def play(story: Callable[[Copy], Awaitable[None]], **settings: str) -> None:
+def play(story: Callable[[Copy], Awaitable[None]], brokers: int = 1, **settings: str) -> None:
     async def client(world: ClusterWorld) -> None:
-        async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
+        async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers, request_timeout_ms=10_000) as admin:
             configs = {COPY_OF: "source", **{key.replace("_", "."): value for key, value in settings.items()}}
-            [created] = await admin.create_topics([NewTopic("t", 1, 2, topic_configs=configs)])
+            [created] = await admin.create_topics([NewTopic("t", 1, brokers, topic_configs=configs)])
             await story(Copy(world, admin, created.topic_id))
 
     async def main(world: ClusterWorld) -> None:
@@ -92,7 +94,7 @@ def play(story: Callable[[Copy], Awaitable[None]], **settings: str) -> None:
         await world.client("copier", 1).run(lambda: world.loop.create_task(client(world)))
         assert not world.failures
 
-    simulate(1, main, controllers=1, brokers=2)
+    simulate(1, main, controllers=1, brokers=brokers)
 
 
 def test_rule_48_batches_keep_their_offsets_and_a_retry_doubles_nothing() -> None:
@@ -100,9 +102,10 @@ def test_rule_48_batches_keep_their_offsets_and_a_retry_doubles_nothing() -> Non
         first = batch(0, 3), batch(5, 2), batch(7, 2, 0), marker(9, 0, commits=False), filler(10, 12, FOREIGN_EPOCH)
         assert [await copy.append(0, *first), await copy.append(0, *first), await copy.append(-1)] == [12, 12, 12]
         assert await copy.read("group") == [0, 1, 2, 5, 6]
-        assert await copy.append(12, batch(20, 1, 0), marker(21, 0, commits=True), batch(2**33)) == 2**33 + 1
+        far = batch(22 + 2**31), batch(2**33 - 2), batch(2**33)  # neither a flipped bit nor a damaged tail
+        assert await copy.append(12, batch(20, 1, 0), marker(21, 0, commits=True), *far) == 2**33 + 1
         await copy.restart_brokers()
-        assert await copy.read("group") == [20, 2**33]
+        assert await copy.read("group") == [20, 22 + 2**31, 2**33 - 2, 2**33]
         async with copy.consumer() as consumer:
             found = (await consumer.offsets_for_times({COPY: 1003}))[COPY]
             assert found is not None and found.offset == 5
@@ -112,9 +115,12 @@ def test_rule_48_batches_keep_their_offsets_and_a_retry_doubles_nothing() -> Non
                 await copy.append(2**33 + 1, batch(2**33 + 1), wrong)
         with pytest.raises(UnsupportedForMessageFormatError):
             await copy.append(2**33 + 1, bytes(16) + b"\1" + bytes(50))
+        copy.world.brokers[1].disk.capacity = copy.world.brokers[1].disk.used
+        with pytest.raises(KafkaStorageError):
+            await copy.append(2**33 + 1, batch(2**33 + 1))
         assert await copy.append(-1) == 2**33 + 1
 
-    play(story, retention_ms="1", max_message_bytes="10", segment_bytes="100")
+    play(story, retention_ms="1", max_message_bytes="10", segment_bytes="300")
 
 
 @pytest.mark.full(keep=1)
@@ -132,7 +138,7 @@ def test_rule_48_a_copy_jumps_to_the_start_of_its_source(start: int) -> None:
             await copy.restart_brokers()
         assert await copy.admin.delete_records({COPY: start + 1}) == {COPY: start + 1}
 
-    play(story, cleanup_policy="compact")
+    play(story, 2, cleanup_policy="compact")
 
 
 def test_rule_48_nobody_else_writes_to_a_copy_until_it_is_promoted() -> None:
@@ -149,6 +155,7 @@ def test_rule_48_nobody_else_writes_to_a_copy_until_it_is_promoted() -> None:
         assert await copy.append(0, batch(0, 1, 0), marker(1, 0, commits=True), batch(2, 1, 0), batch(3)) == 4
         assert await copy.read() == [0]
         [open_one] = await admin.list_open_transactions()
+        assert state_of(open_one) == "copied" and (await admin.describe_topics(["t"]))[0].is_copy
         await admin.abort_transaction(open_one.abort_spec)
         with pytest.raises(InvalidConfigurationError):
             await copy.set_source("another")
@@ -160,5 +167,8 @@ def test_rule_48_nobody_else_writes_to_a_copy_until_it_is_promoted() -> None:
         async with AsyncProducer(bootstrap_servers=servers) as producer:
             await producer.send_and_wait("t", b"5")
         assert await copy.read() == [0, 3, 5]
+        assert not (await admin.describe_topics(["t"]))[0].is_copy
+        foreign, own = sorted(each.producer_id for each in (await admin.describe_producers([COPY]))[COPY])
+        assert foreign == 0 and 2**32 <= own < 2**53
 
     play(story, retention_ms="-1")

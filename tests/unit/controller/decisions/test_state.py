@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from klamm.cluster.features import METADATA_VERSION
 from klamm.controller.decisions import state as module
+from klamm.controller.decisions.activation import first_producer_id
 from klamm.controller.decisions.limits import COMMAND_BYTES_MAX
 from klamm.controller.decisions.result import ControllerResult
 from klamm.controller.decisions.state import ControllerState, apply
@@ -23,6 +24,7 @@ from klamm.controller.state_machine import SNAPSHOT_RECORDS_MIN, MetadataStateMa
 from klamm.proto import command_pb2 as pb
 from klamm.proto.command_pb2 import Command
 from klamm.proto.errors import ErrorCode
+from klamm.proto.identifiers import BrokerId
 
 
 def busy_cluster() -> MetadataCluster:
@@ -78,6 +80,17 @@ def test_the_first_controller_names_the_cluster() -> None:
     command = pb.BecomeControllerCommand(controller_id=2, controller_epoch=4, proposed_cluster_id="B" * 22)
     assert not cluster.run(become_controller=command).response.error_code
     assert (cluster.image.cluster_id, cluster.image.controller_id) == (CLUSTER_ID, 2)
+
+
+def test_rule_48_a_cluster_takes_its_range_of_producer_ids_once() -> None:
+    cluster, starts = cluster_of(1), []
+    for number in (2**21 - 1, 2**21 - 2):
+        command = pb.AllocateProducerIdsCommand(
+            broker_id=1, broker_epoch=cluster.image.brokers[BrokerId(1)].broker_epoch
+        )
+        command.first_producer_id = first_producer_id(number)
+        starts.append(cluster.run(allocate_producer_ids=command).response.allocate_producer_ids.producer_id_start)
+    assert (starts, command.first_producer_id) == ([2**32, 2**32 + 1000], 2**53 - 2**32)
 
 
 @pytest.mark.parametrize("cluster_id", ["", "short", "A" * 21 + "/", "A" * 23])

@@ -1,0 +1,28 @@
+"""Bugs in the appends to a topic that is a copy. They are hunted in the small world of copies."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from klamm.broker.replication import copies
+from simulator.mutants.mutant import Change, Mutant, rewrite
+
+
+def _mutant(name: str, does: str, breaks: str, *changes: Change) -> Mutant:
+    return Mutant(name, does, breaks, (48,), changes, world="copies")
+
+
+MUTANTS: Final = (
+    _mutant(
+        "end_of_a_copy_is_not_committed",
+        "The leader of a copy returns the end of its log without waiting for the followers.",
+        "The copier takes records for copied that the next leader lacks.",
+        rewrite(copies, "_committed_end", ("leader.state.high_watermark < end_offset", "False")),
+    ),
+    _mutant(
+        "jump_leaves_transactions_open",
+        "A copy jumps to the start of its source, and keeps the transactions whose markers it has missed.",
+        "Consumers with read_committed wait for ever.",
+        rewrite(copies, "_jump", ("entry.transaction_start is not None", "False")),
+    ),
+)

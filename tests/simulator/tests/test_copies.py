@@ -1,0 +1,12 @@
+"""A copy equals its source under random faults. `make simulate` runs many more histories."""
+
+from __future__ import annotations
+
+import pytest
+from simulator.worlds.copies import play
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.parametrize("seed", range(2, 10))
+def test_rule_48_a_copy_equals_its_source_whoever_leads(seed: int) -> None:
+    play(seed)
