@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import islice
-
 import pytest
 from harness.keyed_logs import keyed_batch
 from harness.klamm_command import run_klamm
@@ -30,7 +28,9 @@ def test_a_copy_can_be_read_and_verified_but_not_written(plain_cluster: LocalClu
         assert create(admin, fresh_topic, bytes(batches), 11) == 21
         admin.ensure_queue(fresh_topic, topics=[fresh_topic], delays=False)
     with ShareConsumer(fresh_topic, group_id=fresh_topic, bootstrap_servers=servers) as worker:
-        assert [job.record.offset for job in islice(worker, 3)] == [11, 12, 20]
+        for offset in (11, 12, 20):
+            with next(worker) as job:
+                assert job.record.offset == offset
     producer = KafkaProducer(bootstrap_servers=plain_cluster.kafka_bootstrap_servers)
     with pytest.raises(PolicyViolationError):
         producer.send(fresh_topic, b"new").get(30)
