@@ -107,6 +107,7 @@ nav:
           - operations/disks.md
           - operations/scaling.md
           - operations/migration.md
+          - operations/standby.md
       - Secure a cluster:
           - security/index.md
           - security/client-logins.md

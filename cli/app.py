@@ -50,6 +50,7 @@ COMMANDS: Final = (
     LazyCommand("queues", "queues:commands", "Manage queues (share groups) and their dead letters."),
     LazyCommand("schemas", "schemas:commands", "Register, check, export and import schemas."),
     LazyCommand("transactions", "transactions:commands", "Find and end open transactions."),
+    LazyCommand("migrate", "migrate:commands", "Copy a Kafka cluster with its offsets, or keep a standby."),
     LazyCommand("set-aside", "set_aside:commands", "List, export and drop records that brokers have set aside."),
     LazyCommand("acls", "acls:commands", "Manage ACLs, which say who may do what."),
     LazyCommand("users", "users:commands", "Manage the users that can log in with a password."),

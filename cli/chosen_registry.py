@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -107,6 +107,24 @@ def known_registry(context: typer.Context, url: str | None, timeout_s: float = _
         raise DeployError(str(error)) from None
     except OSError as error:
         raise DeployError(f"a file for the registry's TLS or login cannot be used: {error}") from None
+
+
+def source_registry(url: str, properties: Mapping[str, str]) -> RegistryClient:
+    """Returns a client for the registry that a migration reads. It never gets the login of the chosen cluster.
+
+    :param properties: those of Confluent's Java serializers, for a login and a trust store in PEM
+    :raises DeployError: the URL or the trust store cannot be used
+    """
+    user, _, password = properties.get("basic.auth.user.info", "").partition(":")
+    token = properties.get("bearer.auth.token", "")
+    try:
+        settings = _with_login(url, None)
+        if (user or token) and all(map(is_private, parse_urls(url))):
+            settings = replace(settings, user=user, password=password, token=token, login_advice="")
+        ca_file = properties.get("schema.registry.ssl.truststore.location", settings.ca_file)
+        return RegistryClient(replace(settings, ca_file=ca_file))
+    except (ValueError, OSError) as error:
+        raise DeployError(f"the source's registry cannot be used: {error}") from None
 
 
 def registry_settings(url: str | None, servers: str | None, profile: str | None) -> RegistrySettings | None:

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -17,6 +14,7 @@ from .terminal.output import (
     connected_admin,
     fail,
     print_json,
+    progress_bar,
     reachable_servers,
     say,
     suggesting,
@@ -45,8 +43,16 @@ def verify(
     with client_errors():
         servers = reachable_servers(bootstrap_servers)
         settings: dict[str, Any] = {} if servers is None else {"bootstrap_servers": servers}
-        with connected_admin(servers) as admin, suggesting(topics or (), admin.list_topics), _progress_bar() as show:
-            found = asyncio.run(compare(topics or (), show, **settings))
+        with (
+            connected_admin(servers) as admin,
+            suggesting(topics or (), admin.list_topics),
+            progress_bar("asking the brokers") as show,
+        ):
+
+            def on_progress(now: Progress) -> None:
+                show(now.share, f"{now.partitions_done} of {now.partitions} partitions")
+
+            found = asyncio.run(compare(topics or (), on_progress, **settings))
         if as_json:
             print_json(found.to_json())
         else:
@@ -56,25 +62,3 @@ def verify(
             fail(found.summary)
         if not as_json:
             say(found.summary)
-
-
-@contextmanager
-def _progress_bar() -> Iterator[Callable[[Progress], None]]:
-    """A bar on standard error, if that is a terminal. It is gone at the end."""
-    if not sys.stderr.isatty():
-        yield lambda _: None
-        return
-    from rich import progress
-    from rich.console import Console
-
-    columns = (
-        progress.BarColumn(),
-        progress.TaskProgressColumn(),
-        "{task.description}",
-        progress.TimeRemainingColumn(),
-    )
-    with progress.Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task("asking the brokers", total=1.0)
-        yield lambda now: bar.update(
-            task, completed=now.share, description=f"{now.partitions_done} of {now.partitions} partitions"
-        )

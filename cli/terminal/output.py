@@ -259,6 +259,26 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, tit
     print(*table.body, sep="\n", end="\n\n")
 
 
+@contextmanager
+def progress_bar(text: str) -> Iterator[Callable[[float, str], None]]:
+    """A bar on standard error, if that is a terminal. It takes a share from 0 to 1, and a text."""
+    if not sys.stderr.isatty():
+        yield lambda *_: None
+        return
+    from rich import progress
+    from rich.console import Console
+
+    columns = (
+        progress.BarColumn(),
+        progress.TaskProgressColumn(),
+        "{task.description}",
+        progress.TimeRemainingColumn(),
+    )
+    with progress.Progress(*columns, console=Console(stderr=True), transient=True) as bar:
+        task = bar.add_task(text, total=1.0)
+        yield lambda share, now: bar.update(task, completed=share, description=now)
+
+
 def terminal_width() -> int | None:
     """Returns the width of the terminal, or None if standard output is not one."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None

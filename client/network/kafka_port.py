@@ -135,10 +135,10 @@ def kafka_call(
 
 
 def _read(connection: socket.socket, size: int) -> bytes:
-    content = b""
-    while len(content) < size:
-        part = connection.recv(size - len(content))
-        if not part:
+    parts = []
+    while size:
+        parts.append(connection.recv(min(size, _RESPONSE_BYTES_MAX)))
+        if not parts[-1]:
             raise EOFError
-        content += part
-    return content
+        size -= len(parts[-1])
+    return b"".join(parts)

@@ -17,6 +17,7 @@ import sys
 import tempfile
 import time
 import uuid
+from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Final
 
@@ -111,7 +112,14 @@ class ApacheKafka:
     If this process is killed, Klamm's reaper cleans up.
     """
 
-    def __init__(self, brokers: int, *, starts_quickly: bool = False, over_tls: bool = False) -> None:
+    def __init__(
+        self,
+        brokers: int,
+        *,
+        starts_quickly: bool = False,
+        over_tls: bool = False,
+        settings: Mapping[str, str] | None = None,
+    ) -> None:
         """Formats the nodes' folders. `starts_quickly` is for tests, because such nodes are slow under load. With
         `over_tls`, clients connect with TLS, and the nodes talk to each other without it.
 
@@ -120,7 +128,7 @@ class ApacheKafka:
         """
         self._tools = KafkaTools()
         self._node_java = self._tools.java if starts_quickly else ("java", *HEAP, *COLLECTOR)
-        self._settings = STOCK | FEW_PARTITIONS | LOGINS if starts_quickly else STOCK
+        self._settings = {**(STOCK | FEW_PARTITIONS | LOGINS if starts_quickly else STOCK), **(settings or {})}
         self._token = uuid.uuid4().hex
         self._folder = Path(tempfile.gettempdir()) / f"kafka-{self._token[:12]}"
         self._certificate = Certificate() if over_tls else None

@@ -9,7 +9,19 @@ from functools import partial
 from typing import Final
 
 from benchmarks.row import Row
-from benchmarks.rows import costs, django, dramatiq, latency, queues, recovery, registry, scaling, throughput, tools
+from benchmarks.rows import (
+    costs,
+    django,
+    dramatiq,
+    latency,
+    migration,
+    queues,
+    recovery,
+    registry,
+    scaling,
+    throughput,
+    tools,
+)
 
 _warm = partial(Row, warm=True)
 _klamm_only = partial(Row, klamm_only=True)
@@ -60,6 +72,7 @@ ROWS: Final = (
     _klamm_only("django", "Django's tasks on Klamm, and RQ on Valkey", django.beside_rq, 1, alone=True),
     _klamm_only("dramatiq", "Dramatiq on Klamm and on Valkey", dramatiq.beside_valkey, 1, alone=True),
     _klamm_only("waiting", "a million scheduled jobs, against none", queues.waiting, 1, alone=True),
+    _klamm_only("migrate", "klamm migrate beside MirrorMaker 2", migration.beside_mirror_maker, 1, alone=True),
     _klamm_only("registry", "a new cluster with a schema registry", registry.first_schema, 0),
     _klamm_only("schemas", "a registry with 10,000 schemas", registry.many_schemas, 0),
     *COSTS,

@@ -71,7 +71,9 @@ class NoKafkaToolsError(Exception):
 
 
 def kafka_version(pom: Path = POM) -> str:
-    """The version that the pom names, or else that of the tools."""
+    """The version that the pom names, or else that of the tools. KLAMM_KAFKA_VERSION overrides the latter."""
+    if pom == POM and (chosen := os.environ.get("KLAMM_KAFKA_VERSION")):
+        return chosen
     found = re.search(r"<kafka\.version>(.+)</kafka\.version>", pom.read_text(encoding="utf-8"))
     assert found is not None or pom != POM
     return kafka_version() if found is None else found[1]
@@ -175,6 +177,12 @@ def connect_jars() -> Path:
     """
     pom = POM.parent / "connect" / "pom.xml"
     return _cached(CACHE / f"connect-worker-{kafka_version(pom)}", pom)
+
+
+def mirror_maker_jars() -> Path:
+    """The folder with MirrorMaker 2. :raises NoKafkaToolsError: it is not available"""
+    pom = POM.parent / "mirror" / "pom.xml"
+    return _cached(CACHE / f"mirror-maker-{kafka_version(pom)}", pom)
 
 
 def avro_jars() -> Path:

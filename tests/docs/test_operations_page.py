@@ -43,18 +43,6 @@ def test_the_workers_have_the_ids_ports_and_folders_of_the_table() -> None:
         assert re.search(row, PAGES["scaling"])
 
 
-def test_mirror_maker_reads_from_kafka_and_logs_in_at_klamm() -> None:
-    settings = parse_properties(sample("mirror-properties"))
-    assert [name for name in settings if name.endswith("enabled") and "->" in name] == ["kafka->klamm.enabled"]
-    assert settings["klamm.sasl.jaas.config"].endswith('required username="admin" password="PASSWORD";')
-
-
-def test_mirror_maker_copies_no_aborted_records_and_accepts_large_ones() -> None:
-    settings = parse_properties(sample("mirror-properties"))
-    assert settings["kafka.consumer.isolation.level"] == "read_committed"
-    assert int(settings["klamm.producer.max.request.size"]) > 16 << 20
-
-
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="Prometheus is not installed")
 def test_prometheus_accepts_its_settings_and_the_alerts(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ....client.config import parse_bootstrap_servers
-from ....client.security import PROTOCOLS
+from ....client.security import OAUTHBEARER, PROTOCOLS
 from ....client.structs import BrokerAddress
 from ....cluster.security.jaas import LoginModule, parse_modules, parse_sections
 from ....cluster.settings.node_config import parse_properties
@@ -26,7 +26,7 @@ _JAAS_FILE: Final = re.compile(r"-Djava\.security\.auth\.login\.config=(\S+)")
 
 
 class Login(NamedTuple):
-    """What a client logs in with."""
+    """What a client logs in with. For OAUTHBEARER, `password` is the token, and `user` has the SASL extensions."""
 
     mechanism: str
     user: str
@@ -38,6 +38,11 @@ def add_connection_options(parser: argparse.ArgumentParser, *file_options: str) 
     parser.add_argument("--bootstrap-server", "--broker-list", metavar="HOST:PORT,...", help="for Kafka clients")
     parser.add_argument("--command-config", *file_options, type=Path, metavar="FILE", help="properties of the client")
     parser.add_argument("--zookeeper", help=argparse.SUPPRESS)
+
+
+def read_properties(path: Path | str | None) -> dict[str, str]:
+    """Reads a client.properties, if one is named. :raises KafkaConfigurationError, OSError: it cannot be read"""
+    return parse_properties(Path(path).read_text("utf-8")) if path else {}
 
 
 def pairs(texts: Iterable[str]) -> dict[str, str]:
@@ -72,7 +77,7 @@ class ClientSettings:
 
         :raises KafkaConfigurationError, OSError: the options cannot be used
         """
-        properties = parse_properties(given.command_config.read_text("utf-8")) if given.command_config else {}
+        properties = read_properties(given.command_config)
         properties |= more or {}
         servers = given.bootstrap_server or properties.get("bootstrap.servers")
         if not servers and given.zookeeper:
@@ -140,6 +145,17 @@ class ClientSettings:
         if not {"username", "password"} <= options.keys():
             raise KafkaConfigurationError("sasl.jaas.config must have a username and a password")
         return Login(mechanism, options["username"], options["password"])
+
+    def bearer_login(self) -> Login | None:
+        """Gets a new token. Returns None unless the mechanism is OAUTHBEARER. See `bearer_token` for the errors."""
+        if not self.protocol.startswith("SASL") or self.properties.get("sasl.mechanism") != OAUTHBEARER:
+            return None
+        from .bearer_token import bearer_token
+
+        options = next((module.options for module in self._login_modules()), {})
+        named = {name.removeprefix("extension_"): value for name, value in options.items()}
+        extensions = "".join(f"{name}={value}\1" for name, value in named.items() if name not in options)
+        return Login(OAUTHBEARER, extensions, bearer_token(self.properties, options))
 
     def for_aiokafka(self) -> dict[str, Any]:
         """Returns the arguments that aiokafka's producer and consumer share."""

@@ -18,8 +18,10 @@ from kio.schema.sasl_handshake.v1.response import SaslHandshakeResponse
 
 from ....client.network.kafka_port import kafka_call
 from ....client.network.scram import ScramLogin
+from ....client.security import OAUTHBEARER
 from ....client.structs import BrokerAddress
 from ....proto.errors import BrokerNotAvailableError, ErrorCode, NodeNotReadyError, error_for
+from ....proto.identifiers import RECORD_BATCH_BYTES_MAX
 from .client_settings import ClientSettings, Login
 
 Response = TypeVar("Response")
@@ -29,7 +31,7 @@ _PAUSE_S: Final = 0.2
 _CONNECT_S: Final = 5
 _ATTEMPT_S_MIN: Final = 20  # a broker that has taken the connection may be busy
 _RESPONSE_S: Final = 70  # longer than a broker works on a request
-_RESPONSE_BYTES_MAX: Final = 100 << 20
+_RESPONSE_BYTES_MAX: Final = RECORD_BATCH_BYTES_MAX + (32 << 20)
 
 
 def check(result: Any, about: str = "") -> None:
@@ -48,7 +50,7 @@ class Connection:
         :raises KafkaError: the login fails
         """
         self._settings = settings
-        tls, login = settings.tls(), settings.login()
+        tls, login = settings.tls(), settings.bearer_login() or settings.login()
         self._socket = socket.create_connection(address, min(timeout_s, _CONNECT_S))
         try:
             self._socket.settimeout(timeout_s)
@@ -99,6 +101,9 @@ class Connection:
         check(self.call(SaslHandshakeRequest(mechanism=login.mechanism), SaslHandshakeResponse), login.mechanism)
         if login.mechanism == "PLAIN":
             exchange(f"\0{login.user}\0{login.password}".encode())
+        elif login.mechanism == OAUTHBEARER:
+            if exchange(f"n,,\1auth=Bearer {login.password}\1{login.user}\1".encode()):
+                exchange(b"\1")  # the broker has refused the token, and now sends the error (RFC 7628)
         else:
             scram = ScramLogin(*login)
             scram.check(exchange(scram.last(exchange(scram.first()))))

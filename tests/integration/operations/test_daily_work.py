@@ -121,27 +121,10 @@ def test_settings_change_while_the_cluster_runs(cluster: LocalCluster) -> None:
         admin.delete_topics(["uploads"])
 
 
-def test_a_traced_record_is_read_and_a_moved_group_gets_an_offset(plain_cluster: LocalCluster, tmp_path: Path) -> None:
+def test_a_traced_record_is_read(plain_cluster: LocalCluster, tmp_path: Path) -> None:
     """In another cluster, because the topic of a group would change the plans of `klamm rebalance` above."""
     with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("traced", 1, 1)])
         program = sample("tracing", {"127.0.0.1:9192": plain_cluster.bootstrap_servers, "orders": "traced"})
         assert run_python(program, tmp_path) == "b'lamp'\n"
-        run(sample("migration-offset", {"orders": "traced", "billing": "migrated"}), plain_cluster)
-        assert re.search(r"traced +0 +0 ", run("klamm groups describe migrated", plain_cluster))
         admin.delete_topics(["traced"])
-
-
-def test_copied_topics_inherit_the_defaults_of_the_migration_guide(plain_cluster: LocalCluster) -> None:
-    with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
-        run(sample("migration-defaults"), plain_cluster)
-        admin.create_topics([NewTopic("copied", 1, 1)])
-        topic, expected = (
-            ConfigResource("TOPIC", "copied"),
-            {("retention.ms", "2592000000"), ("max.message.bytes", "5000000")},
-        )
-        plain_cluster.wait_until(
-            lambda: {(each.name, each.value) for each in admin.describe_configs([topic])[topic]} >= expected
-        )
-        run("klamm configs alter --delete-config log.retention.ms --delete-config message.max.bytes", plain_cluster)
-        admin.delete_topics(["copied"])

@@ -1,0 +1,336 @@
+"""`klamm migrate ...`: copies Apache Kafka, or another Klamm, with every record at its offset."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ..client.operations.units import shown_value, size_text
+from ..client.operations.wording import count_of, time_ago
+from .chosen_registry import RegistryUrl, registry_errors, required_registry, source_registry
+from .commands import command_group
+from .terminal.output import (
+    BootstrapServers,
+    Json,
+    Yes,
+    confirm,
+    fail,
+    print_json,
+    print_table,
+    progress_bar,
+    reachable_servers,
+    say,
+    without_empty_columns,
+)
+
+if TYPE_CHECKING:
+    from ..migration.survey import Migration
+    from ..migration.target import Target
+
+commands = command_group()
+
+_FROM = typer.Option(
+    "--from", metavar="HOST:PORT,...", help="The source's addresses for Kafka clients. Default: those in --from-config."
+)
+From = Annotated[str | None, _FROM]
+FromConfig = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="FILE", dir_okay=False, help="A client.properties of Kafka's, with the source's TLS and login."
+    ),
+]
+FromRegistry = Annotated[
+    str | None,
+    typer.Option(
+        metavar="URL", help="The source's schema registry. Default: schema.registry.url in --from-config, if it is set."
+    ),
+]
+Topics = Annotated[
+    list[str] | None,
+    typer.Option("--topic", "-t", metavar="PATTERN", help="Only these topics, such as 'orders-*'. Can be repeated."),
+]
+Excluded = Annotated[
+    list[str] | None, typer.Option("--exclude", metavar="PATTERN", help="Not these topics. Can be repeated.")
+]
+WithoutRights = Annotated[bool, typer.Option("--without-rights", help="Leave out ACLs and quotas.")]
+
+
+@commands.command()
+@registry_errors()
+def plan(
+    context: typer.Context,
+    source: From = None,
+    from_config: FromConfig = None,
+    from_registry: FromRegistry = None,
+    topics: Topics = None,
+    excluded: Excluded = None,
+    without_rights: WithoutRights = False,
+    bootstrap_servers: BootstrapServers = None,
+    registry_url: RegistryUrl = None,
+    as_json: Json = False,
+) -> None:
+    """Show what a copy would do, and change nothing.
+
+    The exit code is 1 if something would not be copied.
+    """
+    from ..migration import overview
+
+    with _migration(context) as migration:
+        found = overview.plan(migration)
+    if as_json:
+        print_json(asdict(found))
+    else:
+        rows = [
+            [
+                *(
+                    each.name,
+                    each.action,
+                    each.partitions,
+                    None if each.size_bytes is None else size_text(each.size_bytes),
+                ),
+                ", ".join(f"{name}={shown_value(name, value)}" for name, value in each.settings.items()) or None,
+                ", ".join(each.left_out_settings) or None,
+            ]
+            for each in found.topics
+        ]
+        columns = ("topic", "action", "partitions", "size", "settings", "left out")
+        print_table(*without_empty_columns(columns, rows, columns[3:]))
+        say(f"The new copies need {size_text(found.needed_bytes)}. The brokers have {size_text(found.free_bytes)}.")
+        _say_list("Groups:", found.groups)
+        _say_list("New ACLs:", found.acls)
+        _say_list("New quotas:", found.quotas)
+        if found.schema_versions:
+            say(f"The registry gets {count_of(found.schema_versions, 'version')} of schemas.")
+        _say_list("These users need a new password (`klamm users set USER`):", found.users_without_password)
+        _say_each(found.warnings)
+    _fail_for("these would not be copied:", found.problems)
+
+
+@commands.command()
+@registry_errors()
+def copy(
+    context: typer.Context,
+    source: From = None,
+    from_config: FromConfig = None,
+    from_registry: FromRegistry = None,
+    topics: Topics = None,
+    excluded: Excluded = None,
+    without_rights: WithoutRights = False,
+    once: Annotated[bool, typer.Option("--once", help="End when the copies have all that the source has now.")] = False,
+    again: Annotated[
+        list[str] | None,
+        typer.Option(metavar="TOPIC", help="Delete this copy first, and make a new one. Can be repeated."),
+    ] = None,
+    bootstrap_servers: BootstrapServers = None,
+    registry_url: RegistryUrl = None,
+    as_json: Json = False,
+    yes: Yes = False,
+) -> None:
+    """Copy the source until you stop this command.
+
+    That is records, settings, groups, rights and schemas. The source is only read, and the copies are read-only until
+    they are promoted. After an interruption, run it again.
+    """
+    from ..migration.copier import Copier, Progress
+    from ..migration.overview import schema_warning
+
+    if again:
+        confirm(f"Delete the copies of {', '.join(again)}", bootstrap_servers, yes=yes)
+    last = Progress(0, 0, 0, 0)
+    with _migration(context) as migration, progress_bar("looking at the source") as show:
+
+        def on_progress(now: Progress) -> None:
+            nonlocal last
+            last = now
+            show(now.copied / max(1, now.total), f"{now.partitions_caught_up} of {now.partitions} partitions caught up")
+
+        for warning in schema_warning(migration):
+            _say_aside(warning)
+        copier = Copier(migration, _say_aside, on_progress)
+        with suppress(*([] if once else [KeyboardInterrupt])):
+            copier.run(once=once, again=again or ())
+    if as_json:
+        print_json({"offsets": last.copied, "partitions": last.partitions, "problems": copier.problems})
+    else:
+        say(f"Copied {count_of(last.copied, 'offset')} in {count_of(last.partitions, 'partition')}.")
+    _fail_for("the copy is not complete:", [f"{what}: {problem}" for what, problem in copier.problems.items()])
+
+
+@commands.command()
+@registry_errors()
+def status(
+    context: typer.Context,
+    source: From = None,
+    from_config: FromConfig = None,
+    topics: Topics = None,
+    excluded: Excluded = None,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """Show how far each topic is copied.
+
+    Without a source, it shows what the copier has last noted. The exit code is 1 if something is not being copied, or
+    if the source has got records after a promotion.
+    """
+    from ..migration import overview
+    from ..migration.survey import Selection
+
+    if source or from_config:
+        with _migration(context) as migration:
+            found = overview.status(migration)
+    else:
+        with _target(bootstrap_servers) as target:
+            found = overview.status_without_source(target, Selection(topics or (), excluded or ()))
+    if as_json:
+        print_json([asdict(each) for each in found])
+    elif found:
+        rows = []
+        for each in found:
+            ago = None if each.lag_s is None else time_ago(1000 * each.lag_s)
+            rows.append(
+                [each.name, each.state, each.lag, ago, each.lost or None, ", ".join(each.waiting_groups) or None]
+            )
+        columns = ("topic", "state", "lag", "caught up", "deleted before copied", "groups that wait")
+        print_table(*without_empty_columns(columns, rows, columns[3:]))
+    if not found:
+        fail("there are no copies. To make some, run: klamm migrate copy --from HOST:PORT")
+    of_topics = [f"{each.name}: {each.problem}" for each in found if each.problem]
+    _fail_for("the copy needs attention:", [*of_topics, *sorted({each.copier_problems for each in found} - {""})])
+
+
+@commands.command()
+@registry_errors()
+def verify(
+    context: typer.Context,
+    source: From = None,
+    from_config: FromConfig = None,
+    from_registry: FromRegistry = None,
+    topics: Topics = None,
+    excluded: Excluded = None,
+    without_rights: WithoutRights = False,
+    bootstrap_servers: BootstrapServers = None,
+    registry_url: RegistryUrl = None,
+    as_json: Json = False,
+) -> None:
+    """Read both clusters, and compare the copies with the source.
+
+    Clients and the copier can go on running. The exit code is 1 if there is a difference.
+    """
+    from ..migration import verification
+
+    with _migration(context) as migration, progress_bar("comparing offsets and settings") as show:
+        found = verification.verify(migration, lambda done, total: show(done / max(1, total), "comparing records"))
+    if as_json:
+        print_json(asdict(found))
+    _fail_for("the copies differ from the source:", [*found.differences, *found.changes])
+    if not as_json:
+        topics_text = f"{count_of(found.topics, 'topic')} with {count_of(found.partitions, 'partition')}"
+        say(f"{topics_text} and {count_of(found.groups, 'group')} are equal on both sides.")
+
+
+@commands.command()
+@registry_errors()
+def promote(
+    context: typer.Context,
+    topics: Annotated[list[str], typer.Argument(metavar="TOPIC...", help="Names, or patterns such as 'orders-*'.")],
+    source: From = None,
+    from_config: FromConfig = None,
+    from_registry: FromRegistry = None,
+    excluded: Excluded = None,
+    without_rights: WithoutRights = False,
+    quiet_seconds: Annotated[
+        float, typer.Option(min=0, help="For how long the topics must have got no record at the source.")
+    ] = 10,
+    keep_changes: Annotated[
+        bool,
+        typer.Option(
+            "--keep-changes", help="Accept groups that are further on Klamm, and rights that were changed there."
+        ),
+    ] = False,
+    force: Annotated[
+        bool,
+        typer.Option(
+            "--force", help="For a lost source: promote the copies as they are, and abort their open transactions."
+        ),
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+    registry_url: RegistryUrl = None,
+    as_json: Json = False,
+    yes: Yes = False,
+) -> None:
+    """Copy the rest, check it, and let producers write.
+
+    Stop their producers and consumers at the source first. A promoted topic is never copied again.
+    """
+    from ..migration import promotion
+    from ..migration.survey import Selection
+
+    if force:
+        confirm(f"Promote {', '.join(topics)} without what the copies lack", bootstrap_servers, yes=yes)
+        with _target(bootstrap_servers) as target:
+            done = promotion.promote_as_they_are(target, Selection(topics, excluded or ()))
+    else:
+        with _migration(context) as migration:
+            done = promotion.promote(migration, quiet_seconds, _say_aside, keep_changes=keep_changes)
+    if as_json:
+        print_json(asdict(done))
+        return
+    _say_each(done.warnings)
+    if done.promoted_before:
+        say(f"Already promoted: {', '.join(done.promoted_before)}.")
+    if done.promoted:
+        say(f"Promoted {', '.join(done.promoted)}. Start their clients with Klamm's addresses.")
+
+
+@contextmanager
+def _target(bootstrap_servers: str | None) -> Iterator[Target]:
+    from ..migration.target import Target
+
+    with closing(Target(bootstrap_servers=reachable_servers(bootstrap_servers), client_id="klamm-migrate")) as target:
+        yield target
+
+
+@contextmanager
+def _migration(context: typer.Context) -> Iterator[Migration]:
+    """Connects to both sides, with the options that the commands share."""
+    from ..deploy.image.tools.client_settings import ClientSettings, read_properties
+    from ..migration.source import Source
+    from ..migration.survey import Migration, Selection
+
+    given = context.params
+    properties = read_properties(given["from_config"])
+    if not (servers := given["source"] or properties.get("bootstrap.servers")):
+        fail("name the source with --from HOST:PORT, or with bootstrap.servers in the file of --from-config", code=2)
+    registries = None
+    if "from_registry" in given and (url := given["from_registry"] or properties.get("schema.registry.url")):
+        registries = source_registry(url, properties), required_registry(context, given["registry_url"])
+    with ExitStack() as stack:
+        target = stack.enter_context(_target(given["bootstrap_servers"]))
+        source = stack.enter_context(closing(Source(ClientSettings.at(str(servers), properties))))
+        chosen = Selection(given["topics"] or (), given["excluded"] or ())
+        yield Migration(source, target, chosen, not given.get("without_rights"), registries)
+
+
+def _say_aside(text: str) -> None:
+    say(text, sys.stderr)
+
+
+def _say_each(lines: Iterable[str]) -> None:
+    for line in lines:
+        say(line)
+
+
+def _say_list(heading: str, lines: list[str]) -> None:
+    if lines:
+        say("\n  ".join((heading, *lines)))
+
+
+def _fail_for(heading: str, lines: list[str]) -> None:
+    if lines:
+        fail("\n  ".join((heading, *lines)))

@@ -1,0 +1,52 @@
+"""Gets a token for OAUTHBEARER as Kafka's Java client does: from a file, or with client credentials (KIP-768)."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+from urllib.error import HTTPError
+from urllib.parse import urlencode, urlsplit
+from urllib.request import Request, url2pathname, urlopen
+
+from ....proto.errors import KafkaConfigurationError
+from ....schemas.registry_client import is_private
+
+_URL: Final = "sasl.oauthbearer.token.endpoint.url"
+_CREDENTIALS: Final = "sasl.oauthbearer.client.credentials.client"
+_TIMEOUT_S: Final = 20
+_RESPONSE_BYTES_MAX: Final = 1 << 20
+
+
+def bearer_token(properties: Mapping[str, str], options: Mapping[str, str]) -> str:
+    """`options` are those of the JAAS module. The properties of Kafka 4.1 take precedence over them (KIP-1139).
+
+    :raises KafkaConfigurationError: a setting is missing, or the provider refuses the credentials
+    :raises OSError: the file or the provider cannot be reached
+    """
+    url = properties.get(_URL, "")
+    if url.startswith("file:"):
+        return Path(url2pathname(urlsplit(url).path)).read_text("utf-8").strip()
+    client = properties.get(f"{_CREDENTIALS}.id") or options.get("clientId")
+    secret = properties.get(f"{_CREDENTIALS}.secret") or options.get("clientSecret")
+    if not (url.startswith("http") and is_private(url) and client and secret):
+        raise KafkaConfigurationError(
+            f"OAUTHBEARER needs {_URL}: file:PATH with a token, or an https URL, with clientId and clientSecret in "
+            "sasl.jaas.config"
+        )
+    scope = properties.get("sasl.oauthbearer.scope") or options.get("scope")
+    request = Request(
+        url, urlencode({"grant_type": "client_credentials", **({"scope": scope} if scope else {})}).encode()
+    )
+    request.add_unredirected_header(
+        "Authorization", f"Basic {base64.b64encode(f'{client}:{secret}'.encode()).decode()}"
+    )
+    try:
+        with urlopen(request, timeout=_TIMEOUT_S) as response:
+            return str(json.loads(response.read(_RESPONSE_BYTES_MAX))["access_token"])
+    except (HTTPError, ValueError, LookupError, TypeError) as error:
+        if isinstance(error, HTTPError) and error.code >= 500:
+            raise
+        raise KafkaConfigurationError(f"{url} gives no token for the client {client!r}: {error}") from None

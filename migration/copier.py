@@ -1,0 +1,270 @@
+"""`klamm migrate copy`: one fetch at a time for each broker of the source, and one append for each partition.
+
+The calling thread schedules the fetches, and looks at the topics. Groups, rights, schemas and notes are kept up to date
+in the background, so that many groups do not slow the records down.
+"""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable, Collection
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from ..client.structs import ConfigResource, ConfigResourceType, NewTopic
+from ..proto.access_control import AccessControlEntry
+from ..proto.errors import KafkaConfigurationError, KafkaError
+from ..proto.identifiers import TopicPartition
+from ..schemas.importing import Imported, copy_registry
+from ..schemas.registry_client import RegistryError
+from .groups import GroupCopy, copy_group_settings
+from .partition_copy import REFRESH_S, PartitionCopy
+from .rights import copy_acls, missing_quotas
+from .source import PATIENCE_S, RETRY_S
+from .survey import Migration, Pair, survey
+from .target import NOTES, PROMOTIONS, Note, now_ms
+
+_APPENDS_MAX: Final = 16
+_FETCHES_MAX: Final = 32
+_WAIT_MS: Final = 200
+
+
+class Progress(NamedTuple):
+    """Sums of offsets. They begin where this run has found the copies."""
+
+    copied: int
+    total: int
+    partitions_caught_up: int
+    partitions: int
+
+
+class Copier:
+    """`problems` says what is wrong at the moment, by the name of a topic or by a word such as "groups"."""
+
+    def __init__(
+        self,
+        migration: Migration,
+        on_event: Callable[[str], None] = lambda _: None,
+        on_progress: Callable[[Progress], None] = lambda _: None,
+    ) -> None:
+        self.problems: dict[str, str] = {}
+        self._migration = migration
+        self._on_event, self._on_progress = on_event, on_progress
+        self._copies: dict[TopicPartition, PartitionCopy] = {}
+        self._topic_problems: dict[str, str] = {}
+        self._promoted: dict[TopicPartition, int] = {}
+        self._groups = GroupCopy(migration)
+        self._acls: set[AccessControlEntry] = set()
+        self._schemas: Imported | None = None
+        self._threads = ThreadPoolExecutor(_FETCHES_MAX + 2)
+        self._append_threads = ThreadPoolExecutor(_APPENDS_MAX)
+        self._fetches: dict[int, tuple[Future[None], list[PartitionCopy]]] = {}  # by broker
+        self._background: dict[Callable[[], None], Future[None]] = {}
+        self._refresh_at = self._leaders_at = 0.0
+        self._has_changed_topics = False
+        self._caught_up_since_ms = now_ms()
+
+    def run(self, *, once: bool, again: Collection[str] = ()) -> None:
+        """Copies until it is interrupted. With `once`, until it has all that the source had at the start.
+
+        :param again: topics whose copies are deleted first
+        :raises KafkaError, RegistryError: it cannot begin. Later errors are retried, and are in `problems`
+        """
+        try:
+            self._begin(again)
+            while not once:
+                self._step(once=False)
+            for _ in range(2):  # the second round gets the records that the groups' offsets have waited for
+                self._caught_up_since_ms = now_ms()
+                while self._step(once=True):
+                    pass
+                self._keep_up()
+        finally:
+            self._threads.shutdown(wait=False, cancel_futures=True)
+            self._append_threads.shutdown(wait=False)
+            wait(self._background.values(), 1)  # or an older note could replace the last one
+            self._write_notes(is_running=False)
+
+    def _begin(self, again: Collection[str]) -> None:
+        migration = self._migration
+        pairs = {each.name: each for each in survey(migration)}
+        for name in again:
+            pair = pairs.get(name)
+            if pair is None or pair.source is None or (pair.target is not None and not pair.target.copy_of):
+                raise KafkaConfigurationError(f"--again {name}: that is no copy of a chosen topic; nothing was deleted")
+        # No record arrives before its ACLs and its schema.
+        self._acls = copy_acls(migration, set())
+        self._report("schemas", self._copy_schemas())
+        self._attempt("quotas", lambda: migration.target.admin.alter_client_quotas(missing_quotas(migration)))
+        if doomed := [name for name in again if pairs[name].target is not None]:
+            migration.target.admin.delete_topics(doomed)
+
+    def _step(self, *, once: bool) -> bool:
+        """Starts what is due, and waits a little. Returns False if `once` is set and nothing is left to do."""
+        if time.monotonic() >= self._refresh_at:
+            self._start(self._write_notes)
+            self._attempt("topics", self._refresh)
+            self._refresh_at = 0.0 if self._has_changed_topics else time.monotonic() + REFRESH_S
+            if not once and not self._has_changed_topics:
+                self._start(self._keep_up)
+        now = time.monotonic()
+        for broker_id, (future, _) in list(self._fetches.items()):
+            if future.done():
+                del self._fetches[broker_id]
+                future.result()
+        wanted = self._copies_to_continue()
+        if once:
+            unfinished = (each for each in wanted if each.note.caught_up_ms < self._caught_up_since_ms)
+            wanted = [each for each in unfinished if not each.has_failed_for(PATIENCE_S)]
+        if now >= self._leaders_at and any(each.failing_since for each in wanted):
+            with suppress(KafkaError):  # the partitions report it
+                self._migration.source.refresh()
+            self._leaders_at = time.monotonic() + RETRY_S
+        self._start_fetches([each for each in wanted if each.retry_at <= now])
+        if self._fetches:
+            wait([future for future, _ in self._fetches.values()], RETRY_S, FIRST_COMPLETED)
+        elif wanted or self._has_changed_topics or not once:
+            time.sleep(RETRY_S)
+        return bool(wanted or self._fetches or self._has_changed_topics)
+
+    def _start_fetches(self, due: list[PartitionCopy]) -> None:
+        busy = {each.name for _, copies in self._fetches.values() for each in copies}
+        by_leader: dict[int, list[PartitionCopy]] = {}
+        for each in due:
+            if each.name not in busy:
+                by_leader.setdefault(self._migration.source.leader_of(each.name), []).append(each)
+        for broker_id, copies in by_leader.items():
+            if broker_id not in self._fetches:
+                random.shuffle(copies)  # a response has room only for the first ones
+                self._fetches[broker_id] = self._threads.submit(self._fetch, broker_id, copies), copies
+
+    def _fetch(self, broker_id: int, copies: list[PartitionCopy]) -> None:
+        found = self._append_threads.map(PartitionCopy.position, copies)
+        positions = {each: position for each, position in zip(copies, found, strict=True) if position is not None}
+        asked_ms = now_ms()
+        wanted = {each.name: position for each, position in positions.items()}
+        try:
+            fetched = self._migration.source.fetch(broker_id, wanted, _WAIT_MS)
+        except KafkaError as error:
+            fetched = dict.fromkeys(wanted, error)
+        list(self._append_threads.map(lambda each: each.take(fetched[each.name], asked_ms), positions))
+
+    def _copies_to_continue(self) -> list[PartitionCopy]:
+        """Also reports problems and progress."""
+        copies = list(self._copies.values())
+        stopped = {each.name.topic: each.note.stopped for each in copies if each.note.stopped} | self._topic_problems
+        failing = {each.name.topic: each.note.error for each in copies if each.has_failed_for(REFRESH_S)}
+        for topic in {each.name.topic for each in copies} | stopped.keys():
+            self._report(f"topic {topic}", stopped.get(topic) or failing.get(topic, ""))
+        wanted = [each for each in copies if each.name.topic not in stopped]
+        copied, left = (
+            sum(each.copied for each in wanted),
+            sum(max(0, each.note.source_end - each.end) for each in wanted),
+        )
+        caught_up = sum(each.note.caught_up_ms >= self._caught_up_since_ms for each in wanted)
+        self._on_progress(Progress(copied, copied + left, caught_up, len(wanted)))
+        return wanted
+
+    # --- topics ----------------------------------------------------------------------------------------------
+
+    def _refresh(self) -> None:
+        """Creates and changes topics, and begins or ends the copying of their partitions."""
+        self._has_changed_topics = False
+        pairs = survey(self._migration, checks_patterns=False)
+        refusals = {each.name: self._complete(each) for each in pairs if each.lacks_something}
+        self._has_changed_topics = not all(refusals.values())  # the next survey has them
+        targets = (each.target for each in pairs if each.target is not None and each.is_promoted)
+        self._promoted = {name: end for each in targets for name, end in each.promoted_at.items()}
+        problems = {each.name: problem for each in pairs if (problem := each.problem or refusals.get(each.name))}
+        notes, copies = None, {}
+        for pair in pairs:
+            for name in pair.partitions if pair.name not in problems and not pair.is_promoted else ():
+                assert pair.source is not None and pair.target is not None
+                copy = self._copies.get(name)
+                if copy is None or copy.target_id != pair.target.info.topic_id:
+                    notes = self._migration.target.notes() if notes is None else notes
+                    copy = PartitionCopy(self._migration, pair, name, notes.get(name, Note()))
+                copy.settings, copies[name] = pair.source.settings, copy
+        for topic in {name.topic for name in self._copies} | self._topic_problems.keys():
+            if topic not in problems and TopicPartition(topic, 0) not in copies:
+                self.problems.pop(f"topic {topic}", None)
+        self._copies, self._topic_problems = copies, problems
+
+    def _complete(self, pair: Pair) -> str:
+        """Gives Klamm the topic, partitions and settings that it lacks. Returns why it has refused, or ""."""
+        assert pair.source is not None
+        admin = self._migration.target.admin
+        try:
+            if pair.target is None:
+                admin.create_topics([NewTopic(pair.name, pair.source.partitions, topic_configs=pair.changes)])
+                self._on_event(f"Created the copy {pair.name}.")
+                return ""
+            if pair.changes:
+                admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, pair.name, pair.changes)])
+            if len(pair.partitions) < pair.source.partitions:
+                admin.create_partitions({pair.name: pair.source.partitions})
+        except KafkaError as error:
+            return f"Klamm has refused it: {error}"
+        return ""
+
+    # --- in the background -----------------------------------------------------------------------------------
+
+    def _keep_up(self) -> None:
+        migration = self._migration
+        ends = {name: each.end for name, each in self._copies.items() if not each.note.stopped}
+        self._attempt("ACLs", self._follow_acls)
+        self._attempt("schemas", self._copy_schemas)
+        self._attempt("settings of groups", lambda: copy_group_settings(migration))
+        self._attempt("groups", lambda: self._groups.copy(ends))
+
+    def _start(self, work: Callable[[], None]) -> None:
+        """Does nothing if the same work is still running."""
+        if (last := self._background.get(work)) is not None and not last.done():
+            return
+        if last is not None:
+            last.result()
+        self._background[work] = self._threads.submit(work)
+
+    def _copy_schemas(self) -> str:
+        if self._migration.registries is None:
+            return ""
+        self._schemas = copy_registry(*self._migration.registries, since=self._schemas)
+        return "; ".join(self._schemas.conflicts)
+
+    def _follow_acls(self) -> None:
+        self._acls = copy_acls(self._migration, self._acls)
+
+    def _write_notes(self, *, is_running: bool = True) -> None:
+        """Also renews the notes of promotions, which would otherwise expire."""
+        copies, target = self._copies, self._migration.target
+        own = {f"topic {name.topic}" for name in copies}
+        others = "; ".join(f"{what}: {problem}" for what, problem in dict(self.problems).items() if what not in own)
+        notes = {
+            name: replace(
+                each.note,
+                copier_ms=now_ms() if is_running else 0,
+                error=each.note.error if each.has_failed_for(REFRESH_S) else "",
+                copier_problems="" if name.partition else others,
+            ).at(each.end)
+            for name, each in copies.items()
+        }
+        self._attempt("notes", lambda: target.commit(NOTES, notes))
+        with suppress(KafkaError):  # the topic was deleted
+            target.commit(PROMOTIONS, self._promoted)
+
+    def _attempt(self, what: str, work: Callable[[], str | None]) -> None:
+        """`work` may return a problem."""
+        try:
+            self._report(what, work() or "")
+        except (KafkaError, RegistryError) as error:
+            self._report(what, str(error))
+
+    def _report(self, what: str, problem: str) -> None:
+        if problem and problem != self.problems.get(what):
+            self.problems[what] = problem
+            self._on_event(f"Problem with {what}: {problem}")
+        elif not problem and self.problems.pop(what, ""):
+            self._on_event(f"No more problems with {what}.")

@@ -1,0 +1,60 @@
+"""Copies ACLs and quotas. Passwords cannot be copied, because Kafka does not reveal them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+
+from ..client.admin.security import ClientQuota
+from ..proto.access_control import AccessControlEntry, AccessControlFilter
+from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, SecurityDisabledError
+from .survey import Migration
+
+
+def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessControlEntry]]:
+    """Returns the ACLs of the source, and those of Klamm. Both are empty if the source has none.
+
+    :raises KafkaConfigurationError: they cannot be copied, so that the records would not be protected as before
+    """
+    if not migration.with_rights:
+        return set(), set()
+    try:
+        theirs = migration.source.patiently(migration.source.acls)
+    except ClusterAuthorizationFailedError:
+        raise KafkaConfigurationError(
+            "to read the ACLs, the user needs the operation Describe on the source cluster. Grant that, or use "
+            "--without-rights"
+        ) from None
+    try:
+        return theirs, set(migration.target.admin.describe_acls()) if theirs else set()
+    except SecurityDisabledError:
+        raise KafkaConfigurationError(
+            "the source has ACLs, but Klamm checks none, so everybody could read the copies. Set "
+            "authorizer.class.name for all its nodes, or use --without-rights"
+        ) from None
+
+
+def copy_acls(migration: Migration, before: Set[AccessControlEntry]) -> set[AccessControlEntry]:
+    """Follows what has changed since the source had the ACLs `before`, and returns those that it has now."""
+    theirs, ours = acls_of(migration)
+    admin = migration.target.admin
+    admin.create_acls(theirs - ours - before)  # first, because a new one may deny what a revoked one did
+    if revoked := before - theirs:
+        admin.delete_acls(map(_exactly, revoked))
+    return theirs
+
+
+def differing_quotas(migration: Migration) -> list[tuple[ClientQuota, Mapping[str, float | None] | None]]:
+    """Returns the quotas of the source that Klamm does not have, each with Klamm's limits for these clients, if any."""
+    theirs = migration.source.patiently(migration.source.quotas) if migration.with_rights else []
+    quotas = migration.target.admin.describe_client_quotas() if theirs else []
+    ours = {frozenset(each.entity.items()): each.limits for each in quotas}
+    return [(each, ours.get(frozenset(each.entity.items()))) for each in theirs if each not in quotas]
+
+
+def missing_quotas(migration: Migration) -> list[ClientQuota]:
+    """Returns the quotas of those users, client ids and addresses that have none on Klamm."""
+    return [each for each, limits in differing_quotas(migration) if limits is None]
+
+
+def _exactly(entry: AccessControlEntry) -> AccessControlFilter:
+    return AccessControlFilter(**{name: getattr(entry, name) for name in entry.__dataclass_fields__})

@@ -1,0 +1,414 @@
+"""Reads the cluster that is copied, over Kafka's protocol. No request in this module changes anything there.
+
+The versions of the requests are those that Apache Kafka serves from 3.1 on. Fetches name topics by their ids (KIP-516),
+so a topic that was created again is never mistaken for the old one.
+"""
+
+from __future__ import annotations
+
+import ssl
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from datetime import timedelta
+from typing import Any, Final, NamedTuple, TypeVar
+from uuid import UUID
+
+from kio.index import load_response_from_request
+from kio.schema.api_versions.v0.request import ApiVersionsRequest
+from kio.schema.describe_acls.v2.request import DescribeAclsRequest
+from kio.schema.describe_client_quotas.v1.request import DescribeClientQuotasRequest
+from kio.schema.describe_configs.v4.request import DescribeConfigsRequest, DescribeConfigsResource
+from kio.schema.describe_log_dirs.v2.request import DescribeLogDirsRequest
+from kio.schema.describe_share_group_offsets.v0 import request as share_offsets
+from kio.schema.describe_user_scram_credentials.v0.request import DescribeUserScramCredentialsRequest
+from kio.schema.fetch.v13.request import FetchPartition, FetchRequest, FetchTopic
+from kio.schema.list_config_resources.v1.request import ListConfigResourcesRequest
+from kio.schema.list_groups.v4.request import ListGroupsRequest
+from kio.schema.list_offsets.v6.request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from kio.schema.metadata.v12.request import MetadataRequest
+from kio.schema.offset_fetch.v7.request import OffsetFetchRequest
+
+from ..client.admin.security import ClientQuota
+from ..client.consume.positions import EARLIEST, LATEST
+from ..client.structs import BrokerAddress, ConfigResourceType, OffsetAndMetadata
+from ..deploy.image.tools.client_settings import ClientSettings
+from ..deploy.image.tools.connection import Connection, check
+from ..proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
+from ..proto.errors import ErrorCode, KafkaConfigurationError, KafkaError, LeaderNotAvailableError, NetworkError
+from ..proto.identifiers import NONE_ID, TopicPartition
+
+T = TypeVar("T")
+
+PATIENCE_S: Final = 60.0
+"""How long an error that may pass is retried before a command gives up."""
+RETRY_S: Final = 0.3
+PARTITION_BYTES: Final = 2 << 20
+_FETCH_BYTES: Final = 8 << 20
+"""With one fetch at a time for each broker, this bounds the memory of a copy."""
+_RESOURCES_PER_REQUEST: Final = 200
+_DEFAULT_CONFIG: Final = 5
+_GROUP_CONFIG: Final = 8
+_ANY: Final = 1
+_OFFSETS_TOPIC: Final = "__consumer_offsets"
+
+
+class SourceTopic(NamedTuple):
+    """`settings` has the effective values, and `set_names` those that somebody has set, for the topic or a broker."""
+
+    topic_id: UUID
+    partitions: int
+    settings: Mapping[str, str]
+    set_names: frozenset[str]
+    error: str  # why it cannot be read, or ""
+
+
+class SourceGroup(NamedTuple):
+    """A consumer group with its committed offsets, or a share group with its start offsets."""
+
+    name: str
+    is_share_group: bool
+    has_members: bool
+    offsets: Mapping[TopicPartition, OffsetAndMetadata]
+
+
+class Bounds(NamedTuple):
+    """The log start offset, the last stable offset and the high watermark of a partition."""
+
+    start: int
+    stable: int
+    end: int
+
+
+class Position(NamedTuple):
+    """Where to fetch. `epoch` is the source's leader epoch of the batch before it (KIP-320)."""
+
+    topic_id: UUID
+    offset: int
+    epoch: int = NONE_ID
+
+
+class Fetched(NamedTuple):
+    """The last batch in `records` may be cut off. `aborted` has first offsets and producer ids."""
+
+    records: bytes
+    bounds: Bounds
+    aborted: Sequence[tuple[int, int]] = ()
+    diverged_at: int = NONE_ID
+
+
+class _Leader(NamedTuple):
+    topic_id: UUID
+    epoch: int
+    broker_id: int
+
+
+class Source:
+    """Any thread may call it. All methods raise `KafkaError`."""
+
+    def __init__(self, settings: ClientSettings) -> None:
+        self._settings = settings
+        self._idle: defaultdict[BrokerAddress, list[Connection]] = defaultdict(list)
+        self._brokers: dict[int, BrokerAddress] = {}
+        self._leaders: dict[TopicPartition, _Leader] = {}
+        self._closed = threading.Event()
+        self.cluster_id: Final[str] = self.refresh().cluster_id or "unknown"
+
+    def close(self) -> None:
+        self._closed.set()
+        for address in list(self._idle):
+            self._disconnect(address)
+
+    def refresh(self) -> Any:
+        """Learns the brokers and the leaders, and returns the metadata."""
+        metadata = self._ask_any(_build(MetadataRequest, topics=None, include_topic_authorized_operations=True))
+        self._brokers = {each.node_id: BrokerAddress(each.host, each.port) for each in metadata.brokers}
+        for topic in metadata.topics:
+            for each in topic.partitions:
+                name = TopicPartition(topic.name, each.partition_index)
+                known = self._leaders.get(name)
+                # A leader that was replaced may lack records, which would look like a truncation.
+                if known is None or known.topic_id != topic.topic_id or known.epoch <= each.leader_epoch:
+                    self._leaders[name] = _Leader(topic.topic_id, each.leader_epoch, each.leader_id)
+        return metadata
+
+    def patiently(self, call: Callable[[], T]) -> T:
+        """Repeats a call, with new metadata, while it fails for a reason that may pass."""
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                return call()
+            except KafkaError as error:
+                if not error.retriable or time.monotonic() > deadline or self._closed.wait(RETRY_S):
+                    raise
+            with suppress(NetworkError):
+                self.refresh()
+
+    # --- topics and records ----------------------------------------------------------------------------------
+
+    def topics(self, is_wanted: Callable[[str], bool]) -> dict[str, SourceTopic]:
+        """Returns the topics that this user may describe, without the internal ones."""
+        listed = {each.name: each for each in self.refresh().topics if not each.is_internal and is_wanted(each.name)}
+        found = {}
+        for result in self._configs(ConfigResourceType.TOPIC, list(listed)):
+            topic, error = listed[result.resource_name], ""
+            allowed = topic.topic_authorized_operations  # negative if the broker does not say
+            if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED or not (
+                allowed < 0 or allowed >> Operation.READ & 1
+            ):
+                error = "the user needs the operations Read and DescribeConfigs on it at the source"
+            elif result.error_code or topic.topic_id is None:
+                error = f"the source does not describe it: {result.error_message or 'it has no id'}"
+            settings = {each.name: each.value for each in result.configs if each.value is not None}
+            set_names = frozenset(each.name for each in result.configs if each.config_source != _DEFAULT_CONFIG)
+            found[topic.name] = SourceTopic(topic.topic_id, len(topic.partitions), settings, set_names, error)
+        return found
+
+    def leader_of(self, partition: TopicPartition) -> int:
+        """Returns the id of a broker, or -1."""
+        return self._leaders[partition].broker_id
+
+    def fetch(
+        self, broker_id: int, positions: Mapping[TopicPartition, Position], wait_ms: int, *, committed: bool = False
+    ) -> dict[TopicPartition, Fetched | KafkaError]:
+        """Fetches from one leader. Only the first partition with records is sure to get a large batch."""
+        topics = []
+        for name, (topic_id, offset, epoch) in positions.items():
+            partition = _build(
+                FetchPartition,
+                partition=name.partition,
+                current_leader_epoch=self._leaders[name].epoch,
+                fetch_offset=offset,
+                last_fetched_epoch=epoch,
+                partition_max_bytes=PARTITION_BYTES,
+            )
+            topics.append(_build(FetchTopic, topic_id=topic_id, partitions=(partition,)))
+        limits = {"max_wait": timedelta(milliseconds=wait_ms), "min_bytes": 1, "max_bytes": _FETCH_BYTES}
+        request = _build(
+            FetchRequest, **limits, isolation_level=int(committed), topics=tuple(topics), forgotten_topics_data=()
+        )
+        names = {position.topic_id: name.topic for name, position in positions.items()}
+        while not (response := self._ask(broker_id, request)).responses and response.throttle_time:
+            if self._closed.wait(response.throttle_time.total_seconds()):  # under a quota, a response has no partitions
+                break
+        found: dict[TopicPartition, Fetched | KafkaError] = dict.fromkeys(positions, NetworkError("no response for it"))
+        for topic in response.responses:
+            found |= {
+                TopicPartition(names[topic.topic_id], each.partition_index): _fetched(each) for each in topic.partitions
+            }
+        return found
+
+    def read(self, partition: TopicPartition, offset: int, *, committed: bool) -> Fetched:
+        """Fetches from one partition, without waiting for new records."""
+        position = {partition: Position(self._leaders[partition].topic_id, offset)}
+        found = self.fetch(self.leader_of(partition), position, 0, committed=committed)[partition]
+        if isinstance(found, KafkaError):
+            raise found
+        return found
+
+    def bounds(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, Bounds]:
+        """Asks in an order in which no value can be above the next one."""
+        starts, stables, ends = (self._offsets(partitions, *each) for each in ((EARLIEST, 0), (LATEST, 1), (LATEST, 0)))
+        return {name: Bounds(starts[name], stables[name], ends[name]) for name in partitions}
+
+    def sizes(self) -> dict[TopicPartition, int]:
+        """Returns the bytes of each partition's largest replica. It is empty for a user who may not know them."""
+        found: dict[TopicPartition, int] = {}
+        for broker_id in self._brokers:
+            for folder in self._ask(broker_id, _build(DescribeLogDirsRequest, topics=None)).results:
+                for name, each in _by_partition(folder.topics).items():
+                    found[name] = max(found.get(name, 0), each.partition_size)
+        return found
+
+    def _offsets(self, partitions: Iterable[TopicPartition], timestamp: int, level: int) -> dict[TopicPartition, int]:
+        wanted: defaultdict[int, defaultdict[str, list[Any]]] = defaultdict(lambda: defaultdict(list))
+        for name in partitions:
+            _, epoch, broker_id = self._leaders[name]
+            fields = {"partition_index": name.partition, "current_leader_epoch": epoch, "timestamp": timestamp}
+            wanted[broker_id][name.topic].append(_build(ListOffsetsPartition, **fields))
+        found = {}
+        for broker_id, by_topic in wanted.items():
+            topics = tuple(_build(ListOffsetsTopic, name=name, partitions=(*each,)) for name, each in by_topic.items())
+            request = _build(ListOffsetsRequest, replica_id=NONE_ID, isolation_level=level, topics=topics)
+            for name, each in _by_partition(self._ask(broker_id, request).topics).items():
+                check(each, f"{name} at the source")
+                found[name] = each.offset
+        return found
+
+    # --- groups ----------------------------------------------------------------------------------------------
+
+    def groups(self, topics: Collection[str], *, stable: bool = False) -> list[SourceGroup]:
+        """Returns the groups that have offsets in these topics. With `stable`, no transaction may be about to change
+        one of them (KIP-447).
+        """
+        if any(name.topic == _OFFSETS_TOPIC and each.broker_id < 0 for name, each in list(self._leaders.items())):
+            raise LeaderNotAvailableError("some groups have no coordinator at the source")
+        found = []
+        for broker_id in self._brokers:  # each lists the groups that it coordinates
+            for group in self._ask(broker_id, ListGroupsRequest()).groups:
+                name, is_share_group = group.group_id, group.protocol_type == "share"
+                if is_share_group:
+                    wanted = _build(share_offsets.DescribeShareGroupOffsetsRequestGroup, group_id=name, topics=None)
+                    [result] = self._ask(
+                        broker_id, share_offsets.DescribeShareGroupOffsetsRequest(groups=(wanted,))
+                    ).groups
+                else:
+                    request = _build(OffsetFetchRequest, group_id=name, topics=None, require_stable=stable)
+                    result = self._ask(broker_id, request, about=f"group {name!r} at the source")
+                if offsets := _offsets_of(result, topics, f"group {name!r} at the source"):
+                    found.append(SourceGroup(name, is_share_group, group.group_state not in ("Empty", "Dead"), offsets))
+        return found
+
+    def group_settings(self) -> dict[str, dict[str, str]]:
+        """Returns what is set on each group. Kafka can list that from 4.1 on (KIP-1142)."""
+        request = _build(ListConfigResourcesRequest, resource_types=(int(ConfigResourceType.GROUP),))
+        names = (
+            [each.resource_name for each in self._ask_any(request).config_resources] if self._serves(request) else []
+        )
+        found = {}
+        for result in self._configs(ConfigResourceType.GROUP, names):
+            check(result, f"the settings of group {result.resource_name!r} at the source")
+            found[result.resource_name] = {
+                each.name: each.value for each in result.configs if each.config_source == _GROUP_CONFIG
+            }
+        return found
+
+    # --- rights ----------------------------------------------------------------------------------------------
+
+    def acls(self) -> set[AccessControlEntry]:
+        """It is empty if the source has no authorizer."""
+        nothing = dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
+        anything = dict.fromkeys(("resource_type_filter", "pattern_type_filter", "operation", "permission_type"), _ANY)
+        response = self._ask_any(_build(DescribeAclsRequest, **nothing, **anything), ErrorCode.SECURITY_DISABLED)
+        return {
+            AccessControlEntry(
+                ResourceType(resource.resource_type),
+                PatternType(resource.pattern_type),
+                resource.resource_name,
+                each.principal,
+                each.host,
+                Operation(each.operation),
+                Permission(each.permission_type),
+            )
+            for resource in response.resources
+            for each in resource.acls
+        }
+
+    def quotas(self) -> list[ClientQuota]:
+        entries = self._ask_any(DescribeClientQuotasRequest(components=(), strict=False)).entries or ()
+        return [
+            ClientQuota({of.entity_type: of.entity_name for of in each.entity}, {v.key: v.value for v in each.values})
+            for each in entries
+        ]
+
+    def users(self) -> set[str]:
+        """Returns the users with a password for SCRAM. Kafka does not reveal their secrets."""
+        request = DescribeUserScramCredentialsRequest(users=None)
+        return {each.user for each in self._ask_any(request).results} if self._serves(request) else set()
+
+    # --- requests --------------------------------------------------------------------------------------------
+
+    def _serves(self, request: Any) -> bool:
+        versions = {each.api_key: each.max_version for each in self._ask_any(ApiVersionsRequest()).api_keys}
+        return bool(versions.get(request.__api_key__, -1) >= request.__version__)
+
+    def _configs(self, kind: ConfigResourceType, names: Sequence[str]) -> Iterable[Any]:
+        for start in range(0, len(names), _RESOURCES_PER_REQUEST):
+            resources = tuple(
+                _build(DescribeConfigsResource, resource_type=int(kind), resource_name=name, configuration_keys=None)
+                for name in names[start : start + _RESOURCES_PER_REQUEST]
+            )
+            yield from self._ask_any(DescribeConfigsRequest(resources=resources)).results
+
+    def _ask(self, broker_id: int, request: Any, about: str = "the source") -> Any:
+        if broker_id not in self._brokers:
+            raise LeaderNotAvailableError("it has no leader at the source")
+        return _checked(self._call(self._brokers[broker_id], request), about)
+
+    def _ask_any(self, request: Any, expected: ErrorCode = ErrorCode.NONE) -> Any:
+        """Tries the brokers with an open connection first, so that a dead one costs time only once."""
+        addresses = dict.fromkeys((*self._settings.servers, *self._brokers.values()))
+        problems = []
+        for address in sorted(addresses, key=lambda each: not self._idle[each]):
+            try:
+                response = self._call(address, request)
+            except NetworkError as error:
+                problems.append(str(error))
+                continue
+            is_expected = getattr(response, "error_code", None) == expected
+            return response if is_expected else _checked(response, f"{type(request).__name__} at the source")
+        raise NetworkError("; ".join(problems))
+
+    def _call(self, address: BrokerAddress, request: Any) -> Any:
+        connection = None
+        try:
+            with suppress(IndexError):
+                connection = self._idle[address].pop()
+            connection = connection or Connection(self._settings, address)
+            response = connection.call(request, load_response_from_request(request))
+        except ssl.SSLCertVerificationError as error:
+            raise KafkaConfigurationError(
+                f"the certificate of the source at {address} is not trusted ({error.verify_message}); set "
+                "ssl.truststore.location in the file of --from-config"
+            ) from None
+        except OSError as error:  # also when a login has expired
+            if connection is not None:
+                connection.close()
+            self._disconnect(address)
+            raise NetworkError(f"the source at {address}: {error.strerror or error}") from None
+        self._idle[address].append(connection)
+        if self._closed.is_set():
+            self._disconnect(address)
+        return response
+
+    def _disconnect(self, address: BrokerAddress) -> None:
+        with suppress(IndexError):
+            while True:
+                self._idle[address].pop().close()
+
+
+def _build(message: Any, **fields: Any) -> Any:
+    """Makes a message of kio from plain values, which its types would each want wrapped."""
+    return message(**fields)
+
+
+def _checked(response: Any, about: str) -> Any:
+    if hasattr(response, "error_code"):
+        check(response, about)
+    return response
+
+
+def _by_partition(topics: Iterable[Any]) -> dict[TopicPartition, Any]:
+    return {
+        TopicPartition(getattr(topic, "name", None) or topic.topic_name, each.partition_index): each
+        for topic in topics
+        for each in topic.partitions
+    }
+
+
+def _offsets_of(group: Any, topics: Collection[str], about: str) -> dict[TopicPartition, OffsetAndMetadata]:
+    """Leaves out the leader epochs: a consumer that finds one of another cluster gets no records."""
+    check(group, about)
+    found = {}
+    for name, each in _by_partition(group.topics).items():
+        if name.topic in topics:
+            check(each, about)
+            offset = each.start_offset if hasattr(each, "start_offset") else each.committed_offset
+            if offset >= 0:
+                found[name] = OffsetAndMetadata(offset, getattr(each, "metadata", None) or "")
+    return found
+
+
+def _fetched(data: Any) -> Fetched | KafkaError:
+    try:
+        check(data, "the source")
+    except KafkaError as error:
+        return error
+    return Fetched(
+        data.records or b"",
+        Bounds(data.log_start_offset, data.last_stable_offset, data.high_watermark),
+        [(each.first_offset, each.producer_id) for each in data.aborted_transactions or ()],
+        data.diverging_epoch.end_offset,
+    )

@@ -1,0 +1,169 @@
+"""Pairs the topics of the two clusters, and says what keeps a topic from being copied. Every command begins here."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Final, NamedTuple
+
+from ..cluster.topic_config import THROTTLE_KEYS, TOPIC_CONFIG_KEYS, validate
+from ..cluster.topic_tuning import WITHOUT_EFFECT
+from ..proto.copies import COPY_OF, RESTORE_PREFIX
+from ..proto.delays import BINDING, SUFFIXES
+from ..proto.errors import KafkaConfigurationError
+from ..proto.identifiers import TopicPartition
+from ..schemas.registry_client import RegistryClient
+from .source import Source, SourceTopic
+from .target import FOR_DELAYS, Target, TargetTopic
+
+SCHEMAS_TOPIC: Final = "_schemas"
+"""It is never copied. Schemas move from registry to registry."""
+_NOT_COPIED: Final = frozenset(
+    {"min.insync.replicas", "remote.storage.enable", COPY_OF, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
+)
+"""These belong to the source's brokers, and not to its records."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The chosen topics, as patterns of the shell such as `orders-*`. Without any `patterns`, all are chosen."""
+
+    patterns: Sequence[str] = ()
+    excluded: Sequence[str] = ()
+
+    def has(self, name: str, is_for_delays: bool = False) -> bool:
+        """An inbox and a ladder go with their topic."""
+        names = (name, name.rpartition(".")[0]) if is_for_delays else (name,)
+
+        def matches(patterns: Sequence[str]) -> bool:
+            return any(fnmatchcase(each, pattern) for each in names for pattern in patterns)
+
+        return matches(self.patterns or ("*",)) and not matches((SCHEMAS_TOPIC, *self.excluded))
+
+    def may_have(self, name: str) -> bool:
+        """For a topic whose settings are not known yet."""
+        return self.has(name) or (name.endswith(SUFFIXES) and self.has(name, True))
+
+    def copies_in(self, target: Target) -> dict[str, TargetTopic]:
+        """Returns the chosen copies, also promoted ones. :raises KafkaConfigurationError: a pattern matches none"""
+        topics = sorted(target.topics(self.may_have).items())
+        found = {
+            name: each
+            for name, each in topics
+            if (each.copy_of or each.is_promoted) and self.has(name, each.is_for_delays)
+        }
+        found = {name: each for name, each in found.items() if not each.copy_of.startswith(RESTORE_PREFIX)}
+        self.check(list(found), "copy")
+        return found
+
+    def check(self, names: Sequence[str], where: str) -> None:
+        """:raises KafkaConfigurationError: a pattern matches none of these names"""
+        for pattern in self.patterns:
+            if not any(fnmatchcase(name, pattern) for name in names):
+                raise KafkaConfigurationError(f"{pattern!r} matches no {where}")
+
+
+@dataclass(frozen=True, slots=True)
+class Migration:
+    """The two sides, and what is copied. `registries` are those of the source and of Klamm."""
+
+    source: Source
+    target: Target
+    topics: Selection
+    with_rights: bool = True
+    registries: tuple[RegistryClient, RegistryClient] | None = None
+
+
+class Pair(NamedTuple):
+    """A topic on both sides. `changes` are the settings that Klamm must get. `problem` has a reason and a way out."""
+
+    name: str
+    source: SourceTopic | None
+    target: TargetTopic | None
+    changes: Mapping[str, str] = {}
+    problem: str = ""
+
+    @property
+    def partitions(self) -> list[TopicPartition]:
+        """Those that both sides have."""
+        if self.source is None or self.target is None:
+            return []
+        return self.target.partitions[: self.source.partitions]
+
+    @property
+    def is_promoted(self) -> bool:
+        return self.target is not None and self.target.is_promoted
+
+    @property
+    def lacks_something(self) -> bool:
+        """True if Klamm must still get the topic, a setting or a partition."""
+        if self.source is None or self.problem or self.is_promoted:
+            return False
+        return bool(self.changes) or len(self.partitions) < self.source.partitions
+
+    @property
+    def is_compacted(self) -> bool:
+        return any("compact" in each.settings.get("cleanup.policy", "") for each in (self.source, self.target) if each)
+
+
+def survey(migration: Migration, *, checks_patterns: bool = True) -> list[Pair]:
+    """Returns the chosen topics of the source, and the copies whose topic is no longer there.
+
+    :raises KafkaConfigurationError: a pattern matches nothing
+    """
+    source, target, chosen = migration.source, migration.target, migration.topics
+    theirs = source.patiently(lambda: source.topics(chosen.may_have))
+    ours = source.patiently(lambda: target.topics(chosen.may_have))
+    names = {name for name, each in theirs.items() if chosen.has(name, bool(each.settings.get(BINDING)))}
+    for name, each in ours.items():
+        if each.copy_of.startswith(f"{source.cluster_id}/") and chosen.has(name, each.is_for_delays):
+            names.add(name)
+    if checks_patterns:
+        chosen.check(list(names), "topic of the source that the user may describe")
+    defaults = target.defaults() if names - ours.keys() else {}
+    return [pair_of(name, source.cluster_id, theirs.get(name), ours.get(name), defaults) for name in sorted(names)]
+
+
+def pair_of(
+    name: str, cluster_id: str, source: SourceTopic | None, target: TargetTopic | None, defaults: Mapping[str, str]
+) -> Pair:
+    """Compares a topic with its copy, or with Klamm's `defaults` if there is none yet. Pure."""
+    pair = Pair(name, source, target)
+    if pair.is_promoted:
+        return pair
+    if source is None:
+        return pair._replace(
+            problem="the source no longer has it, or hides it from this user. Delete the copy, or keep it with "
+            f"`klamm migrate promote --force {name}`"
+        )
+    if source.error:
+        return pair._replace(problem=source.error)
+    copy_of = f"{cluster_id}/{source.topic_id}{FOR_DELAYS if source.settings.get(BINDING) else ''}"
+    if target is not None and not target.copy_of:
+        return pair._replace(
+            problem="Klamm has a topic with this name that is no copy, or was promoted long ago. Use --exclude"
+        )
+    if target is not None and target.copy_of != copy_of:
+        return pair._replace(problem=f"Klamm has a copy of another topic with this name. {start_over(name)}")
+    if target is not None and len(target.partitions) > source.partitions:
+        return pair._replace(problem=f"the copy has more partitions than the source. {start_over(name)}")
+    changes = {COPY_OF: copy_of} if target is None else {}
+    # Values are compared, and not their sources: Kafka calls what follows from log.retention.hours a default.
+    for setting in source.settings.keys() & TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED:
+        key, value = TOPIC_CONFIG_KEYS[setting], source.settings[setting]
+        if refusal := validate(setting, value):
+            return pair._replace(problem=f"Klamm refuses a setting; change it at the source. {refusal}")
+        if key.normalized(value) != key.normalized((defaults if target is None else target.settings)[setting]):
+            changes[setting] = value
+    return pair._replace(changes=dict(sorted(changes.items())))
+
+
+def left_out_settings(topic: SourceTopic) -> list[str]:
+    """Returns the settings that somebody has set at the source, and that the copy does not get."""
+    return sorted(topic.set_names - (TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED) - {COPY_OF, BINDING})
+
+
+def start_over(topic: str) -> str:
+    """The way out for a copy that cannot be continued."""
+    return f"To delete the copy and make a new one, run `klamm migrate copy` with `--again {topic}`"

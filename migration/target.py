@@ -1,0 +1,179 @@
+"""Reads the Klamm cluster that gets the copies, and keeps the migration's notes there.
+
+The notes are committed offsets of two groups. So the commands need no files, and a deleted topic takes its notes along.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from typing import Any, Final, NamedTuple
+
+from ..client.admin import Admin
+from ..client.config import admin_config
+from ..client.consume.positions import EARLIEST, LATEST
+from ..client.network.cluster_client import ClusterClient
+from ..client.network.loop_thread import loop_thread
+from ..client.structs import ConfigResource, ConfigResourceType, OffsetAndMetadata, TopicInfo
+from ..cluster.topic_config import TOPIC_CONFIG_KEYS
+from ..proto import broker_pb2 as pb
+from ..proto.copies import COPY_OF
+from ..proto.errors import GroupIdNotFoundError, LeaderNotAvailableError, error_for
+from ..proto.identifiers import NONE_ID, TopicPartition
+from .source import PARTITION_BYTES, Bounds, Fetched
+
+NOTES: Final = "klamm-migrate"
+PROMOTIONS: Final = "klamm-migrate-promoted"
+"""Has the ends of the promoted partitions. It is a second group, so that a running copier cannot overwrite them."""
+FOR_DELAYS: Final = "/delays"
+"""Ends the value of `klamm.copy.of` if the source is an inbox or a ladder. The copy is bound when it is promoted."""
+_SILENCE_MS_MAX: Final = 90_000
+_PER_REQUEST: Final = 200
+_TEXT_LENGTH_MAX: Final = 800
+_FETCH_MS: Final = 30_000
+
+
+def now_ms() -> int:
+    return int(time.time() * 1000)
+
+
+@dataclass(slots=True)
+class Note:
+    """What a copier knows about one partition. Times are in ms since 1970, by its clock."""
+
+    source_end: int = 0
+    caught_up_ms: int = 0  # when the copy last had all that the source had; 0: never
+    copier_ms: int = 0  # when a running copier wrote this note; 0: it has ended
+    lost: int = 0  # offsets that the source deleted before they were copied
+    stopped: str = ""  # why the partition must not be copied any further
+    error: str = ""  # why copying fails at the moment
+    copier_problems: str = ""  # with groups, rights, schemas or topics that it cannot begin; only in a partition 0
+
+    def at(self, end: int) -> OffsetAndMetadata:
+        """Returns the commit that stores it. Texts are cut, so that they fit its metadata."""
+        fields = {
+            name: each[:_TEXT_LENGTH_MAX] if isinstance(each, str) else each for name, each in asdict(self).items()
+        }
+        return OffsetAndMetadata(end, json.dumps(fields, ensure_ascii=False))
+
+    @property
+    def has_copier(self) -> bool:
+        return now_ms() - self.copier_ms < _SILENCE_MS_MAX
+
+
+class TargetTopic(NamedTuple):
+    """A topic of Klamm, with its effective settings."""
+
+    info: TopicInfo
+    settings: Mapping[str, str]
+    promoted_at: Mapping[TopicPartition, int]
+
+    @property
+    def copy_of(self) -> str:
+        """`<cluster id>/<topic id>`, or "" if the topic is no copy."""
+        return self.settings.get(COPY_OF, "")
+
+    @property
+    def is_promoted(self) -> bool:
+        return bool(self.promoted_at) and not self.copy_of
+
+    @property
+    def is_for_delays(self) -> bool:
+        return self.copy_of.endswith(FOR_DELAYS) or self.info.delays_for is not None
+
+    @property
+    def partitions(self) -> list[TopicPartition]:
+        return [TopicPartition(each.topic, each.partition) for each in self.info.partitions]
+
+
+class Target:
+    """Any thread may call it. All methods raise `KafkaError`."""
+
+    def __init__(self, **arguments: Any) -> None:
+        """Takes the SDK's `CommonArguments`."""
+        self.admin: Final = Admin(**arguments)
+        self._config = admin_config(arguments)
+        self._cluster: ClusterClient | None = None
+
+    def close(self) -> None:
+        self.admin.close()
+        if self._cluster is not None:
+            loop_thread().run(self._cluster.close())
+
+    def topics(self, is_wanted: Callable[[str], bool]) -> dict[str, TargetTopic]:
+        infos = [each for each in self.admin.describe_topics() if not each.is_internal and is_wanted(each.name)]
+        resources = [ConfigResource(ConfigResourceType.TOPIC, each.name) for each in infos]
+        settings = {}
+        for start in range(0, len(resources), _PER_REQUEST):
+            for resource, entries in self.admin.describe_configs(resources[start : start + _PER_REQUEST]).items():
+                settings[resource.name] = {each.name: each.value for each in entries}
+        # After the settings, because a promotion changes those last.
+        promoted: dict[str, dict[TopicPartition, int]] = {}
+        for name, offset in self.offsets_of(PROMOTIONS).items():
+            promoted.setdefault(name.topic, {})[name] = offset
+        return {each.name: TargetTopic(each, settings[each.name], promoted.get(each.name, {})) for each in infos}
+
+    def defaults(self) -> dict[str, str]:
+        """Returns the settings that a new topic would have."""
+        broker = next(each for each in self.admin.describe_cluster().brokers if not each.fenced)
+        resource = ConfigResource(ConfigResourceType.BROKER, str(broker.broker_id))
+        values = {each.name: each.value for each in self.admin.describe_configs([resource])[resource]}
+        return {name: values.get(key.broker_synonym, key.default or "") for name, key in TOPIC_CONFIG_KEYS.items()}
+
+    def bounds(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, Bounds]:
+        starts, ends = self.offsets(partitions, EARLIEST), self.offsets(partitions, LATEST)
+        stables = {each.topic_partition: each.last_stable_offset for each in self.admin.list_open_transactions()}
+        return {name: Bounds(starts[name], min(stables.get(name, end), end), end) for name, end in ends.items()}
+
+    def offsets(self, partitions: Collection[TopicPartition], timestamp: int) -> dict[TopicPartition, int]:
+        """Like `Admin.list_offsets`, but without the partitions that have no such record."""
+        found = self.admin.list_offsets(dict.fromkeys(partitions, timestamp))
+        return {name: each.offset for name, each in found.items() if each is not None}
+
+    def read(self, partition: TopicPartition, offset: int, *, committed: bool) -> Fetched:
+        """Like `Source.read`."""
+        request = pb.FetchRequest(
+            max_bytes=PARTITION_BYTES, isolation_level=pb.READ_COMMITTED if committed else pb.READ_UNCOMMITTED
+        )
+        epochs = {"current_leader_epoch": NONE_ID, "last_fetched_epoch": NONE_ID}
+        request.partitions.add(
+            **partition._asdict(), **epochs, fetch_offset=offset, partition_max_bytes=PARTITION_BYTES
+        )
+
+        async def fetch() -> Any:
+            cluster = self._cluster = self._cluster or ClusterClient(self._config)
+            await cluster.refresh((partition.topic,))
+            if (leader := cluster.cache.leader_of(partition)) is None:
+                raise LeaderNotAvailableError(f"{partition} has no leader")
+            return await cluster.call_broker(leader.broker_id, "Fetch", request, _FETCH_MS)
+
+        [found] = loop_thread().run(fetch()).partitions
+        if found.error_code:
+            raise error_for(found.error_code, found.error_message)
+        bounds = Bounds(found.log_start_offset, found.last_stable_offset, found.high_watermark)
+        aborted = [(each.first_offset, each.producer_id) for each in found.aborted_transactions]
+        return Fetched(found.records, bounds, aborted)
+
+    def offsets_of(self, group: str, *, is_share_group: bool = False) -> dict[TopicPartition, int]:
+        """Returns the committed offsets of a group, or the start offsets of a share group."""
+        with suppress(GroupIdNotFoundError):
+            if is_share_group:
+                return {name: each.start_offset for name, each in self.admin.list_share_group_snapshots(group).items()}
+            return {name: each.offset for name, each in self.admin.list_consumer_group_offsets(group).items()}
+        return {}
+
+    def notes(self) -> dict[TopicPartition, Note]:
+        found = {}
+        for name, each in self.admin.list_consumer_group_offsets(NOTES).items():
+            with suppress(ValueError, TypeError):  # somebody has reset the group
+                found[name] = Note(**json.loads(each.metadata))
+        return found
+
+    def commit(self, group: str, offsets: Mapping[TopicPartition, OffsetAndMetadata | int]) -> None:
+        """Commits any number of offsets."""
+        pairs = list(offsets.items())
+        for start in range(0, len(pairs), _PER_REQUEST):
+            self.admin.alter_consumer_group_offsets(group, dict(pairs[start : start + _PER_REQUEST]))

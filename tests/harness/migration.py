@@ -1,0 +1,87 @@
+"""For tests of `klamm migrate`. The source is used only through confluent-kafka, so it can be Klamm or Apache Kafka."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
+from functools import partial
+from typing import Any, Final
+
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+from harness.klamm_command import run_klamm
+from harness.waiting import wait_for
+
+WAIT_S: Final = 60
+COMPACTS_AT_ONCE: Final = {
+    "cleanup.policy": "compact",
+    "segment.ms": "100",
+    "min.cleanable.dirty.ratio": "0",
+    "delete.retention.ms": "0",
+}
+
+
+def migrate(*words: str, source: str | None, target: str, exit_code: int = 0) -> subprocess.CompletedProcess[str]:
+    """Runs `klamm migrate` from these Kafka addresses to these gRPC addresses."""
+    done = run_klamm(
+        "migrate", *words, *(("--from", source) if source else ()), "--bootstrap-servers", target, is_known=True
+    )
+    assert done.returncode == exit_code, done.stdout + done.stderr
+    return done
+
+
+class KafkaSide:
+    """One cluster, as Kafka clients see it."""
+
+    def __init__(self, servers: str) -> None:
+        self.servers = servers
+        self._settings = {"bootstrap.servers": servers, "log_level": 0, "retry.backoff.ms": 20}
+        self.admin = AdminClient(self._settings)
+
+    def create(self, topic: str, partitions: int = 1, settings: Mapping[str, str] | None = None) -> None:
+        self.admin.create_topics([NewTopic(topic, partitions, config=dict(settings or {}))])[topic].result(WAIT_S)
+        wait_for(lambda: self.admin.list_topics(topic, WAIT_S).topics[topic].partitions)
+
+    def set(self, topic: str, name: str, value: str) -> None:
+        entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource("topic", topic, incremental_configs=[entry])
+        self.admin.incremental_alter_configs([resource])[resource].result(WAIT_S)
+
+    def producer(self, **settings: Any) -> Producer:
+        large = {"message.max.bytes": 5_000_000, "enable.idempotence": True}
+        return Producer(self._settings | large | {name.replace("_", "."): each for name, each in settings.items()})
+
+    def write(
+        self, topic: str, records: Iterable[tuple[bytes | None, bytes | None]], producer: Producer | None = None
+    ) -> None:
+        """Writes keys and values to partition 0, as one batch."""
+        producer, errors = self.producer(linger_ms=1000) if producer is None else producer, list[object]()
+        producer.list_topics(topic, WAIT_S)
+        for key, value in records:
+            producer.produce(topic, value, key, 0, lambda error, _: errors.append(error), headers={"from": "test"})
+        assert producer.flush(WAIT_S) == 0 and not any(errors), errors
+
+    def trim(self, topic: str, offset: int) -> None:
+        for future in self.admin.delete_records([TopicPartition(topic, 0, offset)]).values():
+            future.result(WAIT_S)
+
+    def commit(self, group: str, topic: str, offset: int) -> None:
+        wanted = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, offset, "a note", 7)])
+        # librdkafka does not repeat the request while a new cluster's coordinator is loading.
+        commit = partial(self.admin.alter_consumer_group_offsets, [wanted])
+        wait_for(lambda: commit()[group].result(WAIT_S).topic_partitions[0].error is None)
+
+    def consumer(self, group: str, **settings: Any) -> Consumer:
+        own = {"group.id": group, "auto.offset.reset": "error", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
+        return Consumer(self._settings | own | {name.replace("_", "."): each for name, each in settings.items()})
+
+    def read(self, topic: str, partition: int = 0, level: str = "read_committed") -> list[Sequence[Any]]:
+        """Returns offset, timestamp, key, value and headers of all records."""
+        with closing(self.consumer("reader", isolation_level=level, enable_partition_eof=True)) as consumer:
+            consumer.assign([TopicPartition(topic, partition, -2)])
+            found: list[Sequence[Any]] = []
+            while (each := consumer.poll(WAIT_S)) is not None and not each.error():
+                found.append((each.offset(), each.timestamp(), each.key(), each.value(), each.headers()))
+            assert each is not None and "EOF" in str(each.error()), each and each.error()
+            return found

@@ -1,0 +1,43 @@
+"""An offset is copied when its records have arrived, and only moves forward."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from klamm.client import OffsetAndMetadata, TopicPartition
+from klamm.migration.groups import GroupCopy
+from klamm.migration.source import SourceGroup
+
+NAME = TopicPartition("orders", 0)
+
+
+@pytest.mark.parametrize(
+    "rounds",
+    [
+        pytest.param([(5, 4, None), (5, 5, 5)], id="it waits for its records"),
+        pytest.param([(20, 10, None), (30, 20, 20), (40, 30, 30), (50, 35, 30), (60, 45, 40)], id="the copy lags"),
+        pytest.param([(9, 10, 9), (3, 10, 9)], id="the source goes back"),
+        pytest.param([(20, 10, None), (8, 30, 8)], id="a waiting offset is withdrawn"),
+    ],
+)
+def test_the_offset_on_klamm(rounds: list[tuple[int, int, int | None]]) -> None:
+    """Each round has the offset at the source, the end of the copy, and the offset that Klamm must then have."""
+    theirs: dict[TopicPartition, OffsetAndMetadata] = {}
+    ours: dict[TopicPartition, int] = {}
+
+    def commit(_: str, offsets: dict[TopicPartition, OffsetAndMetadata]) -> None:
+        ours.update({name: each.offset for name, each in offsets.items()})
+
+    source = SimpleNamespace(
+        patiently=lambda call: call(), groups=lambda *_, **__: [SourceGroup("g", False, True, theirs)]
+    )
+    target = SimpleNamespace(
+        offsets_of=lambda *_, **__: dict(ours), admin=SimpleNamespace(alter_consumer_group_offsets=commit)
+    )
+    sides: Any = SimpleNamespace(source=source, target=target)
+    groups = GroupCopy(sides)
+    for offset, end, expected in rounds:
+        theirs[NAME] = OffsetAndMetadata(offset)
+        assert (groups.copy({NAME: end}), ours.get(NAME)) == ("", expected)
