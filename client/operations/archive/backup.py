@@ -105,7 +105,7 @@ async def back_up(
         if before is not None and before.cluster_id != cluster.cluster_id:
             raise KafkaConfigurationError(f"{folder} has a backup of another cluster, {before.cluster_id}")
         chosen, sources = await _chosen(admin, topics, with_schemas)
-        unfinished = [name for name in _created_again(before, chosen) if await _is_being_restored(admin, name)]
+        unfinished = [each.name for each in chosen if each.is_copy and await _is_being_restored(admin, each.name)]
         chosen = [topic for topic in chosen if topic.name not in unfinished]
         cut_back, unchecked = await compare(archive, before, consumer, [each for each in chosen if not each.delays_for])
         if before is not None:  # what was copied of these now counts as another topic of the same name
@@ -192,7 +192,7 @@ async def _chosen(
 
 
 async def _is_being_restored(admin: AsyncAdmin, topic: str) -> bool:
-    """A part of a topic must not take the name of its complete copy in the backup."""
+    """A part of a topic must not count as complete, or take the name of its complete copy in the backup."""
     return (await read_topic_settings(admin, topic)).get(COPY_OF, "").startswith(RESTORE_PREFIX)
 
 
@@ -379,8 +379,9 @@ async def _offsets(
 
 
 def _changed(entries: list[ConfigEntry], source: str) -> dict[str, str]:
-    """The settings that come from there. Throttles are left out: they are for moves that are in progress."""
-    return {entry.name: entry.value for entry in entries if entry.source == source and _THROTTLED not in entry.name}
+    """The settings that come from there, without those for moves and copies that are in progress."""
+    own = (entry for entry in entries if entry.source == source and entry.name != COPY_OF)
+    return {entry.name: entry.value for entry in own if _THROTTLED not in entry.name}
 
 
 async def _acls(admin: AsyncAdmin) -> list[dict[str, Any]]:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from ....proto.copies import COPY_OF, RESTORE_PREFIX
 from ....proto.delays import INBOX_SUFFIX
-from ....proto.errors import KafkaConfigurationError, KafkaError, PolicyViolationError
+from ....proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError, PolicyViolationError
 from ....proto.identifiers import TopicId, TopicPartition
 from ....proto.records.batch import filler, set_offset_and_epoch
 from ....proto.records.codec import DecodedRecord, build_batch, compression_number, new_builder
@@ -82,6 +82,7 @@ class TopicRestore:
     async def run(self, there: TopicInfo | None, settings: dict[str, str], replication_factor: int) -> int:
         """Makes the topic a copy with these settings, fills it, and opens it. Returns the number of new records."""
         name, as_copy = self._topic.name, {COPY_OF: self._source}
+        is_new = there is None
         if there is None:
             await self._admin.create_topics(
                 [NewTopic(name, len(self.logs), replication_factor, {}, settings | as_copy)]
@@ -89,10 +90,15 @@ class TopicRestore:
             (there,) = await self._admin.describe_topics([name])
         else:
             await self._alter(as_copy)
+        try:
             if any([await self._end(each, there.topic_id) for each in self.logs]) and self._must_be_empty:
-                await self._alter({COPY_OF: None})
                 raise self._refusal("and has just got records from a producer")
-            await self._alter(dict.fromkeys(LIFETIME_SETTINGS) | settings)  # its own retention might be shorter
+        except (KafkaConfigurationError, ClusterAuthorizationFailedError):
+            if is_new or self._must_be_empty:  # nothing was restored, so producers must not stay locked out
+                await self._alter({COPY_OF: None})
+            raise
+        if not is_new:  # its own retention might be shorter
+            await self._alter(dict.fromkeys(LIFETIME_SETTINGS) | settings)
         limits = await read_topic_settings(self._admin, name)
         batch_bytes = min(_BATCH_BYTES, int(limits["max.message.bytes"]), int(limits["segment.bytes"]))
         counts = [await self._fill(partition, there.topic_id, batch_bytes) for partition in self.logs]

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, KafkaConfigurationError, KafkaError, NewTopic
@@ -15,6 +16,8 @@ from klamm.client.operations.archive import restore as restoring
 from klamm.client.operations.archive.archive import Archive
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
+from klamm.proto.copies import COPY_OF
+from klamm.proto.errors import ClusterAuthorizationFailedError
 from klamm.proto.records.batch import COMPRESSION_NAMES, batches
 from simulator.lone_client import simulate_client
 
@@ -115,10 +118,33 @@ def test_an_interrupted_restore_is_read_only_and_resumes_with_a_backup_that_has_
             await me.write([99])
         copied = await back_up(me.folder, **me.settings)
         assert (copied.renamed, [each.partition(":")[0] for each in copied.skipped]) == ({}, ["orders"])
+        assert (await back_up(tmp_path / "first", **me.settings)).skipped == copied.skipped
         assert (await me.restore(), await me.log()) == (6, before)
         await me.write([9])
 
     run(tmp_path / "newer", test)
+
+
+def test_a_backup_of_a_copy_is_restored_as_an_ordinary_topic(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        await me.admin.create_topics([NewTopic("copied", 1, topic_configs={COPY_OF: "elsewhere"})])
+        await back_up(me.folder, **me.settings)
+        manifest = Archive(me.folder).read()
+        assert manifest is not None and [each.settings for each in manifest.topics if each.name == "copied"] == [{}]
+
+    run(tmp_path, test)
+
+
+def test_a_restore_without_the_right_to_append_leaves_the_topic_writable(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        await me.write(range(3))
+        await me.back_up_and_delete()
+        refusal = patch.object(AsyncAdmin, "append_copy", side_effect=ClusterAuthorizationFailedError)
+        with refusal, pytest.raises(ClusterAuthorizationFailedError):
+            await me.restore()
+        await me.write([0])
+
+    run(tmp_path, test)
 
 
 def test_a_restore_that_has_skipped_damage_does_not_resume_after_a_repair(tmp_path: Path) -> None:
