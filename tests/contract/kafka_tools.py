@@ -121,7 +121,8 @@ class KafkaTools:
 
         :raises AssertionError: it takes too long
         """
-        if tool in NEED_THEIR_OWN_JVM or shutil.which("javac") is None:
+        # The shared JVM's program compiles only against the version in the pom.
+        if tool in NEED_THEIR_OWN_JVM or shutil.which("javac") is None or "KLAMM_KAFKA_VERSION" in os.environ:
             command = self.command(tool, *arguments)
             return subprocess.run(
                 command, input=given, capture_output=True, text=True, timeout=CALL_SECONDS_MAX, check=False
