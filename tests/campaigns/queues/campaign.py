@@ -47,7 +47,7 @@ class QueueChecker(Checker[QueueWorkload]):
         counts["delayed jobs"] = sum(job.startswith(LATER) for job in workload.jobs)
         accepted = {(each.job, each.place) for each in events if each.what == "accepted"}
         counts["jobs doubled in the ladder"] = len(accepted) - len({job for job, _ in accepted})
-        self.report.problems += violations(workload.jobs, letters, events)
+        self.report.problems += violations(workload.jobs, letters, events, workload.clock_steps)
 
 
 def _the_coordinator(fault: Injection[QueueWorkload]) -> NodeSpec:

@@ -9,7 +9,7 @@ made is delivered).
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -47,10 +47,14 @@ def events_of(worker: str, journal: str) -> list[Event]:
     return [Event(int(at_ns), what, job, int(count), worker, place) for at_ns, what, job, place, count in lines]
 
 
-def violations(jobs: Iterable[str], dead_letters: Collection[str], events: Iterable[Event]) -> Iterator[str]:
+def violations(
+    jobs: Iterable[str], dead_letters: Collection[str], events: Iterable[Event], steps: Mapping[int, int]
+) -> Iterator[str]:
     """Yields a message for each job that was lost, repeated, early or stalled.
 
     `jobs` are those whose writes were acknowledged. A crash can double a job in the ladder, but not a record.
+    `steps` says when the machine's wall clock was set forward, and by how many nanoseconds. A job is due by that clock,
+    so it comes that much sooner by the monotonic one.
     """
     by_job: dict[str, list[Event]] = defaultdict(list)
     for event in sorted(events):
@@ -65,14 +69,16 @@ def violations(jobs: Iterable[str], dead_letters: Collection[str], events: Itera
             yield f"{job} was delivered after an acknowledged accept: {of_job}"
         due = [int(job.partition("-")[2])] if job.startswith(LATER) else []
         times = [*due, *(each.at_ns for each in of_job if each.what == "delivered")]
-        if any(later < earlier - _ROUNDING_NS for earlier, later in pairwise(times)) or _returns_early(of_job):
+        near = (step for at, step in steps.items() if any(abs(at - it.at_ns) < _IN_TRANSIT_NS_MAX for it in of_job))
+        lead_ns = _ROUNDING_NS + sum(near)
+        if any(later < earlier - lead_ns for earlier, later in pairwise(times)) or _returns_early(of_job, lead_ns):
             yield f"{job} was delivered early: {of_job}"
         elif not is_repeated and any(later > earlier + _LATE_NS_MAX for earlier, later in pairwise(times)):
             yield f"{job} has stalled: {of_job}"
 
 
-def _returns_early(events: list[Event]) -> bool:
-    due = [each.at_ns + POSTPONED_S * 10**9 - _ROUNDING_NS for each in events if each.what == "postponing"]
+def _returns_early(events: list[Event], lead_ns: int) -> bool:
+    due = [each.at_ns + POSTPONED_S * 10**9 - lead_ns for each in events if each.what == "postponing"]
     return any(not due or each.at_ns < due[0] for each in events if each.what == "returned")
 
 

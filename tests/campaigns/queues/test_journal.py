@@ -31,5 +31,13 @@ POSTPONED = "1 delivered a@0-0 1\n2 postponing a@0-0 1\n"
     ],
 )
 def test_violations(journal: str, dead_letters: str, violation: str | None) -> None:
-    found = list(violations(["a"], set(dead_letters), events_of("sdk", journal)))
+    found = list(violations(["a"], set(dead_letters), events_of("sdk", journal), {}))
     assert len(found) == (violation is not None) and all(str(violation) in each for each in found)
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_early"), [({8 * 10**9: 10**9}, False), ({8 * 10**9: 10**8}, True), ({10**11: 10**9}, True)]
+)
+def test_only_a_step_of_the_clock_at_that_time_excuses_an_early_job(steps: dict[int, int], is_early: bool) -> None:
+    events = events_of("sdk", f"{9 * 10**9} delivered later-{10**10}@0-1 1\n")
+    assert bool(list(violations([], set(), events, steps))) == is_early

@@ -37,6 +37,7 @@ _GROUP_SETTINGS: Final = {
 }
 _JOB_WEIGHTS: Final = {PLAIN: 750, LATER: 110, POSTPONED: 40, FLAKY: 60, POISON: 20, HOPELESS: 15, SLOW: 5}
 _DELAY_S_MAX: Final = 20
+_CLOCK_NOISE_NS: Final = 10**6
 _BURST: Final = 5
 _WAIT_SECONDS_MAX: Final = 120
 
@@ -54,6 +55,9 @@ class QueueWorkload(Workload):
         self.workers: dict[str, ChildProcess] = {}
         """The running worker of each library."""
         self.journals: list[Path] = []
+        self.clock_steps: dict[int, int] = {}
+        """By how many nanoseconds the machine's wall clock was set forward, by the monotonic time."""
+        self._clock_offset_ns = _clock_offset_ns()
         self._commands = _worker_commands(cluster)
         self.admin = Admin(**cluster.connection("klamm"))
         self._pool = ThreadPoolExecutor(1)
@@ -114,6 +118,7 @@ class QueueWorkload(Workload):
 
         with Producer(**self.cluster.connection("klamm")) as producer:
             while not self._stopping.wait(self.burst_every_s):
+                self._watch_clock()
                 for kind in random.choices(list(_JOB_WEIGHTS), list(_JOB_WEIGHTS.values()), k=_BURST):
                     delay_s = random.uniform(0, _DELAY_S_MAX)
                     job = f"{kind}-{time.monotonic_ns() + int(delay_s * 1e9) if kind == LATER else next(numbers)}"
@@ -129,7 +134,14 @@ class QueueWorkload(Workload):
                 confluent.poll(0)
         confluent.flush(_WAIT_SECONDS_MAX)
 
+    def _watch_clock(self) -> None:
+        before_ns, self._clock_offset_ns = self._clock_offset_ns, _clock_offset_ns()
+        if (step_ns := self._clock_offset_ns - before_ns) > _CLOCK_NOISE_NS:
+            self.clock_steps[time.monotonic_ns()] = step_ns
+            say(f"the machine's clock was set forward by {step_ns / 1e9:.3f} s")
+
     def _is_drained(self) -> bool:
+        self._watch_clock()
         try:
             offsets = self.admin.list_share_group_offsets(GROUP)
             # The second look finds a job that has become due since the first one.
@@ -140,6 +152,11 @@ class QueueWorkload(Workload):
                 raise
             return False
         return [each.lag for each in offsets.values()] == [0] * _PARTITIONS
+
+
+def _clock_offset_ns() -> int:
+    """The thread may lose the processor between the two readings, so it takes the best of three."""
+    return max(time.time_ns() - time.monotonic_ns() for _ in range(3))
 
 
 def _worker_commands(cluster: Cluster) -> dict[str, list[str]]:

@@ -72,6 +72,9 @@ class SoakChecker(HistoryChecker):
         watched = self.workload.sampler.watched
         after_s = leaks.warm_up_s(report.fault_seconds)
         report.tables.append(tables.as_text({name: watched[name].tables for name in NEVER_RESTARTED}, after_s))
+        for table in tables.LIMITS if report.fault_seconds >= leaks.FILLED_RUN_S else ():
+            if not any(tables.is_filled(table, watched[name].tables.get(table, ())) for name in NEVER_RESTARTED):
+                report.problems.append(f"the run has not filled {table}")
 
     def _judge_trends(self) -> None:
         report, watched = self.report, self.workload.sampler.watched

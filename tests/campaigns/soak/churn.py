@@ -108,6 +108,10 @@ class Churn:
         topics = await admin.list_topics()
         return _of_rounds(topics), _of_rounds(groups), _of_rounds(users)
 
+    async def add_user(self, name: str) -> None:
+        if self._has_logins:
+            await self._admin.set_password(name, _PASSWORD)
+
     async def _round(self, number: int) -> None:
         name = f"{PREFIX}{number}-x"  # brokers ignore a number at the end of a client id
         idle = [NewTopic(f"{name}-idle-{each}", 1, 1) for each in range(_IDLE_TOPICS)]
@@ -118,10 +122,10 @@ class Churn:
         settings = {"share.auto.offset.reset": "earliest"}
         await self._admin.alter_configs([ConfigResource(ConfigResourceType.GROUP, f"{name}-share", settings)])
         connection = {**self._connection, "client_id": name}
+        await self.add_user(name)
         if self._has_logins:
-            await self._admin.set_password(name, _PASSWORD)
             connection |= {"sasl_plain_username": name, "sasl_plain_password": _PASSWORD}
-        async with self._connect(self._kafka_servers[number % len(self._kafka_servers)], name) as client:
+        async with self.connect(self._kafka_servers[number % len(self._kafka_servers)], name) as client:
             await self._copy(name, connection, number)
             leader = await self._fetch(client, name, topic_id)
             leaves = number % _ABANDON_EACH != 0
@@ -130,7 +134,7 @@ class Churn:
             for kind in ("consumer", "streams", "share"):
                 group_id = f"{name if kind == 'share' else group}-{kind}"
                 found = await _ask(client, "find_coordinator", key_type=0, coordinator_keys=[group_id])
-                async with self._connect((found.coordinators[0].host, found.coordinators[0].port), name) as member:
+                async with self.connect((found.coordinators[0].host, found.coordinators[0].port), name) as member:
                     epoch = await _join(member, kind, group_id, name)
                     if kind == "share":
                         await self._take_job(leader, group_id, name, topic_id)
@@ -162,7 +166,7 @@ class Churn:
         if address is None:
             raise _RefusedError("metadata", ErrorCode.LEADER_NOT_AVAILABLE)
         partitions = [{"partition": 0, "fetch_offset": 0, "partition_max_bytes": 1_000}]
-        async with self._connect(address, name) as leader:
+        async with self.connect(address, name) as leader:
             await _ask(leader, "fetch", session_epoch=0, topics=[{"topic_id": topic_id, "partitions": partitions}])
         return address
 
@@ -170,11 +174,12 @@ class Churn:
         """Acquires a record, and closes the connection without acknowledging it."""
         topics = [{"topic_id": topic_id, "partitions": [{"partition_index": 0}]}]
         limits = {"max_records": 1, "batch_size": 1, "max_wait": 500, "min_bytes": 1}
-        async with self._connect(leader, name) as client:
+        async with self.connect(leader, name) as client:
             await _ask(client, "share_fetch", group_id=group_id, member_id=name, topics=topics, **limits)
 
     @asynccontextmanager
-    async def _connect(self, address: Any, name: str) -> AsyncIterator[KafkaClient]:
+    async def connect(self, address: Any, name: str) -> AsyncIterator[KafkaClient]:
+        """Opens a Kafka connection with this client id, and logs in as the user of this name."""
         async with KafkaClient.connect(address[0], int(address[1]), name, self._tls) as client:
             if self._has_logins:
                 await _ask(client, "sasl_handshake", mechanism="PLAIN")

@@ -6,6 +6,7 @@ a new life, with series of its own.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import signal
@@ -22,6 +23,7 @@ from campaigns.soak.trend import Point
 _CENSUS: Final = re.compile(rb" census tasks=(\d+) blocks=(\d+) kinds=(\S*)(?: tables=(\S*))?")
 _TABLE: Final = re.compile(r"(\w+\.\w+):(\d+)")
 _MEMORY: Final = re.compile(rb"^(Rss|Anonymous): +(\d+) kB", re.MULTILINE)
+_CENSUS_WAIT_S_MAX: Final = 30.0
 
 MEMORY: Final = "resident memory"
 ANONYMOUS: Final = "anonymous memory"
@@ -50,6 +52,7 @@ class Watched:
     kinds: str = ""  # the kinds of tasks in the last census
     tables: dict[str, list[Point]] = field(default_factory=dict)  # the sizes of the largest ones, in the last life
     _read_bytes: int = 0
+    _has_census: threading.Event = field(default_factory=threading.Event)
 
     def sample(self, now_s: float) -> None:
         """Records what /proc and the last census say, and asks for the next census. Skips a process that is gone."""
@@ -59,14 +62,23 @@ class Watched:
         try:
             values = _read_proc(pid)
             self._read_census(now_s)
-            if _handles_sigusr1(pid):
-                os.kill(pid, signal.SIGUSR1)
+            self.ask_for_census()
         except (FileNotFoundError, ProcessLookupError):
             return
         if not self.lives or self.lives[-1].pid != pid:
             self.lives.append(Life(pid))
             self.tables.clear()
         self._add(now_s, values)
+
+    def ask_for_census(self) -> None:
+        """:raises FileNotFoundError, ProcessLookupError: the process has just ended"""
+        if (pid := self.pid()) is not None and _handles_sigusr1(pid):
+            os.kill(pid, signal.SIGUSR1)
+
+    async def next_sample(self) -> None:
+        """Waits until the next census has been read."""
+        self._has_census.clear()
+        await asyncio.to_thread(self._has_census.wait, _CENSUS_WAIT_S_MAX)
 
     def _add(self, now_s: float, values: Mapping[str, float]) -> None:
         for metric, value in values.items():
@@ -78,12 +90,14 @@ class Watched:
             text = log.read()
         complete_lines = text[: text.rfind(b"\n") + 1]
         self._read_bytes += len(complete_lines)
-        for tasks, blocks, kinds, tables in _CENSUS.findall(complete_lines)[-1:]:
+        for tasks, blocks, kinds, tables in _CENSUS.findall(complete_lines):
             self.kinds = kinds.decode()
             if self.lives:
                 self._add(now_s, {TASKS: int(tasks), BLOCKS: int(blocks)})
                 for name, size in _TABLE.findall(tables.decode()):
                     self.tables.setdefault(name, []).append((now_s, int(size)))
+        if _CENSUS.search(complete_lines):
+            self._has_census.set()
 
 
 def _handles_sigusr1(pid: int) -> bool:
@@ -116,7 +130,6 @@ class Sampler:
         self._thread = threading.Thread(target=self._run, name="sampler")
 
     def watch(self, name: str, pid: Callable[[], int | None], log: Path) -> None:
-        """Adds a process. Call it before `start`."""
         self.watched[name] = Watched(pid, log)
 
     def start(self) -> None:
@@ -130,5 +143,5 @@ class Sampler:
     def _run(self) -> None:
         started = time.monotonic()
         while not self._stopping.wait(self._interval_s - (time.monotonic() - started) % self._interval_s):
-            for each in self.watched.values():
+            for each in list(self.watched.values()):
                 each.sample(time.monotonic() - started)

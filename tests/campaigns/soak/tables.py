@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from klamm.broker.access.client_warnings import SERIES_MAX
@@ -16,7 +16,7 @@ from klamm.controller.decisions.remembered_responses import _PIECE_SIZE
 from campaigns.soak.churn import EXPIRING_BROKER
 from campaigns.soak.trend import Point
 
-SNAPSHOT_ENTRIES: Final = 1_000
+SNAPSHOT_ENTRIES: Final = 500
 TAIL_RECORDS: Final = 2_000
 LIMITS: Final[Mapping[str, int]] = {
     "Authorizer._known": DECISIONS_MAX,
@@ -31,10 +31,15 @@ LIMITS: Final[Mapping[str, int]] = {
     "MetadataLog._records": TAIL_RECORDS,
     "RememberedResponses.pieces": RESPONSES_MAX // _PIECE_SIZE,
 }
-"""By the names in a census. Some also drop old entries, and so level off far below their limits."""
+"""By the names in a census. Some also drop old entries, and so only `flood.py` fills them."""
 _FULL_SHARE: Final = 0.95
 _NOISE_SHARE: Final = 0.1
 _NOISE_ENTRIES: Final = 50
+
+
+def is_filled(table: str, points: Iterable[Point]) -> bool:
+    """True if the table has been about as large as its limit."""
+    return table in LIMITS and any(size >= _FULL_SHARE * LIMITS[table] for _, size in points)
 
 
 def as_text(processes: Mapping[str, Mapping[str, Sequence[Point]]], after_s: float) -> str:
@@ -45,7 +50,7 @@ def as_text(processes: Mapping[str, Mapping[str, Sequence[Point]]], after_s: flo
             early = max((size for second, size in points if second < after_s), default=0)
             late = max((size for second, size in points if second >= after_s), default=0)
             limit, grows = LIMITS.get(name), late > early * (1 + _NOISE_SHARE) + _NOISE_ENTRIES
-            if limit is not None and max(early, late) >= _FULL_SHARE * limit:
+            if is_filled(name, points):
                 verdict = "filled"
             elif limit is not None or grows:
                 verdict = "still growing" if grows else "level"

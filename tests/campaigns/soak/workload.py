@@ -24,6 +24,8 @@ from campaigns.cluster.cluster import BROKERS, Cluster
 from campaigns.queues.workload import QueueWorkload
 from campaigns.registry.workload import RegistryWorkload, request_for
 from campaigns.soak.churn import PREFIX, RETAINED, Churn
+from campaigns.soak.flood import Flood
+from campaigns.soak.leaks import FILLED_RUN_S
 from campaigns.soak.sampler import Sampler
 from campaigns.workload import Options, Report, Workload
 
@@ -78,23 +80,24 @@ class SoakWorkload(ClientWorkload):
         super().__init__(cluster, options, report)
         self.queue = _SlowQueue(cluster, options, report)
         self.registry = _SlowRegistry(cluster, options, report)
-        self.churn = ChurnWorkload(cluster, options, report)
         shortest_s, longest_s = _SAMPLE_EVERY_S
         self.sampler = Sampler(min(max(options.seconds / _SAMPLES, shortest_s), longest_s))
+        self.churn = ChurnWorkload(cluster, options, report, self.sampler)
         self._parts: tuple[Workload, ...] = (self.churn, self.queue, self.registry)
 
     def start(self) -> None:
-        super().start()
-        for part in self._parts:
-            part.start()
         for spec in self.cluster.layout.nodes:
             self.sampler.watch(spec.name, partial(self.cluster.processes.pid, spec), spec.log_path)
+        self.sampler.start()
+        self.churn.start()  # first, because its flood needs the whole machine
+        super().start()
+        self.queue.start()
+        self.registry.start()
         instance = self.registry.instances[0]
         self.sampler.watch(instance.name, instance.running_pid, instance.errors)
         for library in (KLAMM, CONFLUENT):  # until a fault kills them
             program = self.programs.current[library]
             self.sampler.watch(f"client {library}", program.running_pid, program.errors)
-        self.sampler.start()
 
     def finish(self) -> None:
         self.sampler.stop()
@@ -112,8 +115,9 @@ class SoakWorkload(ClientWorkload):
 class ChurnWorkload(Workload):
     """Runs a round every few seconds, and the readers of the retained topic. Those go on until `close`."""
 
-    def __init__(self, cluster: Cluster, options: Options, report: Report) -> None:
+    def __init__(self, cluster: Cluster, options: Options, report: Report, sampler: Sampler) -> None:
         super().__init__(cluster, options, report)
+        self._sampler = sampler
         self.rounds: Counter[str] = Counter()
         """See `Churn.counts`."""
         self._pool = ThreadPoolExecutor(1 + len(READER_GROUPS))
@@ -149,6 +153,9 @@ class ChurnWorkload(Workload):
             churn = Churn(admin, connection, self.cluster.layout.kafka_bootstrap_servers, BROKERS)
             self.rounds = churn.counts
             await churn.prepare()
+            if self.options.seconds >= FILLED_RUN_S:
+                first = self.cluster.layout.brokers[0]
+                await Flood(churn, admin, connection, first, self._sampler.watched[first.name]).run()
             self._prepared.set()
             for number in count(1):
                 if self._finishing.is_set():
