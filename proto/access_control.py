@@ -218,6 +218,12 @@ class AccessControlFilter:
     operation: Operation = Operation.ANY
     permission: Permission = Permission.ANY
 
+    @classmethod
+    def exactly(cls, entry: AccessControlEntry) -> AccessControlFilter:
+        """Returns the filter that matches only this entry."""
+        resource = entry.resource_type, entry.pattern_type, entry.name
+        return cls(*resource, entry.principal, entry.host, entry.operation, entry.permission)
+
     def matches(self, entry: AccessControlEntry) -> bool:
         """True if the entry matches this filter."""
         return (

@@ -147,7 +147,7 @@ def filters(
             AccessControlFilter(kind, PatternType.ANY if kind is ResourceType.CLUSTER else pattern_type, name)
             for kind, name in chosen
         ]
-    return [AccessControlFilter(*(getattr(each, name) for name in AccessControlEntry.__slots__)) for each in wanted]
+    return [AccessControlFilter.exactly(each) for each in wanted]
 
 
 def check_new(new: Sequence[AccessControlEntry]) -> None:

@@ -80,23 +80,7 @@ async def _add(request: Request, form: FormData) -> str:
 
 async def _remove(request: Request, form: FormData) -> str:
     entry = _entry(form)
-    removed = (
-        await visit_of(request)
-        .admin()
-        .delete_acls(
-            [
-                AccessControlFilter(
-                    entry.resource_type,
-                    entry.pattern_type,
-                    entry.name,
-                    entry.principal,
-                    entry.host,
-                    entry.operation,
-                    entry.permission,
-                )
-            ]
-        )
-    )
+    removed = await visit_of(request).admin().delete_acls([AccessControlFilter.exactly(entry)])
     return f"Removed: {entry}." if removed else "This rule had already been removed."
 
 
