@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -86,19 +86,12 @@ def plan(
     if as_json:
         print_json(asdict(found))
     else:
-        rows = [
-            [
-                *(
-                    each.name,
-                    each.action,
-                    each.partitions,
-                    None if each.size_bytes is None else size_text(each.size_bytes),
-                ),
-                ", ".join(f"{name}={shown_value(name, value)}" for name, value in each.settings.items()) or None,
-                ", ".join(each.left_out_settings) or None,
-            ]
-            for each in found.topics
-        ]
+        rows = []
+        for each in found.topics:
+            size = None if each.size_bytes is None else size_text(each.size_bytes)
+            settings = ", ".join(f"{name}={shown_value(name, value)}" for name, value in each.settings.items())
+            left_out = ", ".join(each.left_out_settings)
+            rows.append([each.name, each.action, each.partitions, size, settings or None, left_out or None])
         columns = ("topic", "action", "partitions", "size", "settings", "left out")
         print_table(*without_empty_columns(columns, rows, columns[3:]))
         say(f"The new copies need {size_text(found.needed_bytes)}. The brokers have {size_text(found.free_bytes)}.")
@@ -108,7 +101,8 @@ def plan(
         if found.schema_versions:
             say(f"The registry gets {count_of(found.schema_versions, 'version')} of schemas.")
         _say_list("These users need a new password (`klamm users set USER`):", found.users_without_password)
-        _say_each(found.warnings)
+        for warning in found.warnings:
+            say(warning)
     _fail_for("these would not be copied:", found.problems)
 
 
@@ -142,12 +136,9 @@ def copy(
 
     if again:
         confirm(f"Delete the copies of {', '.join(again)}", bootstrap_servers, yes=yes)
-    last = Progress(0, 0, 0, 0)
     with _migration(context) as migration, progress_bar("looking at the source") as show:
 
         def on_progress(now: Progress) -> None:
-            nonlocal last
-            last = now
             show(now.copied / max(1, now.total), f"{now.partitions_caught_up} of {now.partitions} partitions caught up")
 
         for warning in schema_warning(migration):
@@ -155,6 +146,7 @@ def copy(
         copier = Copier(migration, _say_aside, on_progress)
         with suppress(*([] if once else [KeyboardInterrupt])):
             copier.run(once=once, again=again or ())
+    last = copier.progress
     if as_json:
         print_json({"offsets": last.copied, "partitions": last.partitions, "problems": copier.problems})
     else:
@@ -193,9 +185,8 @@ def status(
         rows = []
         for each in found:
             ago = None if each.lag_s is None else time_ago(1000 * each.lag_s)
-            rows.append(
-                [each.name, each.state, each.lag, ago, each.lost or None, ", ".join(each.waiting_groups) or None]
-            )
+            groups = ", ".join(each.waiting_groups)
+            rows.append([each.name, each.state, each.lag, ago, each.lost or None, groups or None])
         columns = ("topic", "state", "lag", "caught up", "deleted before copied", "groups that wait")
         print_table(*without_empty_columns(columns, rows, columns[3:]))
     if not found:
@@ -248,16 +239,10 @@ def promote(
         float, typer.Option(min=0, help="For how long the topics must have got no record at the source.")
     ] = 10,
     keep_changes: Annotated[
-        bool,
-        typer.Option(
-            "--keep-changes", help="Accept groups that are further on Klamm, and rights that were changed there."
-        ),
+        bool, typer.Option("--keep-changes", help="Accept groups that are further on Klamm, and rights changed there.")
     ] = False,
     force: Annotated[
-        bool,
-        typer.Option(
-            "--force", help="For a lost source: promote the copies as they are, and abort their open transactions."
-        ),
+        bool, typer.Option("--force", help="For a lost source: take the copies as they are; abort open transactions.")
     ] = False,
     bootstrap_servers: BootstrapServers = None,
     registry_url: RegistryUrl = None,
@@ -281,19 +266,18 @@ def promote(
     if as_json:
         print_json(asdict(done))
         return
-    _say_each(done.warnings)
+    for warning in done.warnings:
+        say(warning)
     if done.promoted_before:
         say(f"Already promoted: {', '.join(done.promoted_before)}.")
     if done.promoted:
         say(f"Promoted {', '.join(done.promoted)}. Start their clients with Klamm's addresses.")
 
 
-@contextmanager
-def _target(bootstrap_servers: str | None) -> Iterator[Target]:
+def _target(bootstrap_servers: str | None) -> closing[Target]:
     from ..migration.target import Target
 
-    with closing(Target(bootstrap_servers=reachable_servers(bootstrap_servers), client_id="klamm-migrate")) as target:
-        yield target
+    return closing(Target(reachable_servers(bootstrap_servers)))
 
 
 @contextmanager
@@ -310,20 +294,14 @@ def _migration(context: typer.Context) -> Iterator[Migration]:
     registries = None
     if "from_registry" in given and (url := given["from_registry"] or properties.get("schema.registry.url")):
         registries = source_registry(url, properties), required_registry(context, given["registry_url"])
-    with ExitStack() as stack:
-        target = stack.enter_context(_target(given["bootstrap_servers"]))
-        source = stack.enter_context(closing(Source(ClientSettings.at(str(servers), properties))))
-        chosen = Selection(given["topics"] or (), given["excluded"] or ())
+    settings = ClientSettings.at(str(servers), properties)
+    chosen = Selection(given["topics"] or (), given["excluded"] or ())
+    with _target(given["bootstrap_servers"]) as target, closing(Source(settings)) as source:
         yield Migration(source, target, chosen, not given.get("without_rights"), registries)
 
 
 def _say_aside(text: str) -> None:
     say(text, sys.stderr)
-
-
-def _say_each(lines: Iterable[str]) -> None:
-    for line in lines:
-        say(line)
 
 
 def _say_list(heading: str, lines: list[str]) -> None:

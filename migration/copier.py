@@ -35,22 +35,20 @@ _WAIT_MS: Final = 200
 class Progress(NamedTuple):
     """Sums of offsets. They begin where this run has found the copies."""
 
-    copied: int
-    total: int
-    partitions_caught_up: int
-    partitions: int
+    copied: int = 0
+    total: int = 0
+    partitions_caught_up: int = 0
+    partitions: int = 0
 
 
 class Copier:
     """`problems` says what is wrong at the moment, by the name of a topic or by a word such as "groups"."""
 
     def __init__(
-        self,
-        migration: Migration,
-        on_event: Callable[[str], None] = lambda _: None,
-        on_progress: Callable[[Progress], None] = lambda _: None,
+        self, migration: Migration, on_event: Callable[[str], None], on_progress: Callable[[Progress], None]
     ) -> None:
         self.problems: dict[str, str] = {}
+        self.progress = Progress()
         self._migration = migration
         self._on_event, self._on_progress = on_event, on_progress
         self._copies: dict[TopicPartition, PartitionCopy] = {}
@@ -160,12 +158,11 @@ class Copier:
         for topic in {each.name.topic for each in copies} | stopped.keys():
             self._report(f"topic {topic}", stopped.get(topic) or failing.get(topic, ""))
         wanted = [each for each in copies if each.name.topic not in stopped]
-        copied, left = (
-            sum(each.copied for each in wanted),
-            sum(max(0, each.note.source_end - each.end) for each in wanted),
-        )
+        copied = sum(each.copied for each in wanted)
+        left = sum(max(0, each.note.source_end - each.end) for each in wanted)
         caught_up = sum(each.note.caught_up_ms >= self._caught_up_since_ms for each in wanted)
-        self._on_progress(Progress(copied, copied + left, caught_up, len(wanted)))
+        self.progress = Progress(copied, copied + left, caught_up, len(wanted))
+        self._on_progress(self.progress)
         return wanted
 
     # --- topics ----------------------------------------------------------------------------------------------
@@ -222,9 +219,9 @@ class Copier:
 
     def _start(self, work: Callable[[], None]) -> None:
         """Does nothing if the same work is still running."""
-        if (last := self._background.get(work)) is not None and not last.done():
-            return
-        if last is not None:
+        if (last := self._background.get(work)) is not None:
+            if not last.done():
+                return
             last.result()
         self._background[work] = self._threads.submit(work)
 

@@ -17,9 +17,9 @@ from .survey import Migration
 from .target import NOTES, PROMOTIONS
 
 
-def source_groups(migration: Migration, topics: Collection[str], *, stable: bool = False) -> list[SourceGroup]:
+def source_groups(migration: Migration, topics: Collection[str], *, final: bool = False) -> list[SourceGroup]:
     """Like `Source.groups`, but without the notes of a migration into the source."""
-    found = migration.source.patiently(lambda: migration.source.groups(topics, stable=stable)) if topics else []
+    found = migration.source.patiently(lambda: migration.source.groups(topics, final=final)) if topics else []
     return sorted((each for each in found if each.name not in (NOTES, PROMOTIONS)), key=lambda each: each.name)
 
 

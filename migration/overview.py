@@ -15,10 +15,12 @@ from ..proto.identifiers import TopicPartition
 from .groups import behind
 from .partition_copy import REFRESH_S
 from .rights import acls_of, missing_quotas
+from .source import Bounds
 from .survey import SCHEMAS_TOPIC, Migration, Pair, Selection, left_out_settings
-from .target import Note, Target, TargetTopic, now_ms
-from .verification import Snapshot, schemas_to_copy, snapshot
+from .target import Note, Target, now_ms
+from .verification import schemas_to_copy, snapshot
 
+_Ends = Mapping[TopicPartition, int]
 _CAUGHT_UP_MS: Final = 1000 * REFRESH_S
 _NO_COPIER: Final = "nothing copies it. Run `klamm migrate copy`, or look at its output"
 
@@ -61,9 +63,8 @@ def plan(migration: Migration) -> Plan:
         problem, action = pair.problem, "promoted" if pair.is_promoted else "continue"
         if pair.target is None and not problem:
             try:
-                [new] = admin.create_topics(
-                    [NewTopic(pair.name, count, topic_configs=pair.changes)], validate_only=True
-                )
+                wanted = NewTopic(pair.name, count, topic_configs=pair.changes)
+                [new] = admin.create_topics([wanted], validate_only=True)
                 action, found.needed_bytes = "create", found.needed_bytes + (size or 0) * new.replication_factor
             except KafkaError as error:
                 problem = f"Klamm would refuse it: {error}"
@@ -100,9 +101,7 @@ def schema_warning(migration: Migration) -> list[str]:
     """Returns a sentence if the source has a registry that is not copied."""
     source = migration.source
     if migration.registries is None and source.patiently(lambda: source.topics(SCHEMAS_TOPIC.__eq__)):
-        return [
-            f"The topic {SCHEMAS_TOPIC} is not copied. To copy the schemas, name their registry with --from-registry."
-        ]
+        return [f"The topic {SCHEMAS_TOPIC} is not copied. To copy the schemas, use --from-registry."]
     return []
 
 
@@ -126,7 +125,7 @@ class TopicStatus:
 def status(migration: Migration) -> list[TopicStatus]:
     """Compares the copies with the source as it is now."""
     target, now = migration.target, snapshot(migration)
-    found = _statuses(target, now.pairs, now)
+    found = _statuses(target, now.pairs, now.bounds)
     waiting: dict[str, set[str]] = {}
     for group in now.groups:
         for name in behind(group, target.offsets_of(group.name, is_share_group=group.is_share_group)):
@@ -138,43 +137,33 @@ def status(migration: Migration) -> list[TopicStatus]:
 
 def status_without_source(target: Target, chosen: Selection) -> list[TopicStatus]:
     """Reports what the copier has last noted."""
-    return _statuses(target, [Pair(name, None, each) for name, each in chosen.copies_in(target).items()], None)
+    return _statuses(target, [Pair(name, None, each) for name, each in chosen.copies_in(target).items()], {})
 
 
-def _statuses(target: Target, pairs: Sequence[Pair], now: Snapshot | None) -> list[TopicStatus]:
+def _statuses(target: Target, pairs: Sequence[Pair], bounds: Mapping[TopicPartition, Bounds]) -> list[TopicStatus]:
+    """Takes the source's ends from `bounds`, or else from the notes."""
     notes = target.notes()
     ends = target.offsets([name for each in pairs if each.target for name in each.target.partitions], LATEST)
     source_ends = {name: each.source_end for name, each in notes.items()}
-    source_ends |= {} if now is None else {name: each.end for name, each in now.bounds.items()}
-    return [
-        TopicStatus(each.name, "stopped" if each.problem else "not copied", problem=each.problem or _NO_COPIER)
-        if each.target is None
-        else status_of(each.target, each.problem, notes, source_ends, ends, now_ms())
-        for each in pairs
-    ]
+    source_ends |= {name: each.end for name, each in bounds.items()}
+    return [_status_of(each, notes, source_ends, ends) for each in pairs]
 
 
-def status_of(
-    topic: TargetTopic,
-    problem: str,
-    notes: Mapping[TopicPartition, Note],
-    source_ends: Mapping[TopicPartition, int],
-    ends: Mapping[TopicPartition, int],
-    time_ms: int,
-) -> TopicStatus:
-    """Judges one copy. Pure."""
+def _status_of(pair: Pair, notes: Mapping[TopicPartition, Note], source_ends: _Ends, ends: _Ends) -> TopicStatus:
+    topic, problem = pair.target, pair.problem
+    if topic is None:
+        return TopicStatus(pair.name, "stopped" if problem else "not copied", problem=problem or _NO_COPIER)
     own = [notes.get(name, Note()) for name in topic.partitions]
     reached = topic.promoted_at if topic.is_promoted else ends
     lag = sum(max(0, source_ends.get(name, 0) - reached.get(name, 0)) for name in topic.partitions)
     found = TopicStatus(topic.info.name, "promoted", lag, lost=sum(each.lost for each in own))
     if topic.is_promoted:
-        found.problem = (
-            f"the source has {lag} offsets that Klamm lacks; does a producer still write there?" if lag else ""
-        )
+        if lag:
+            found.problem = f"the source has {lag} offsets that Klamm lacks; does a producer still write there?"
         return found
     found.copier_problems = own[0].copier_problems if own[0].has_copier else ""
     caught_up_ms = min(each.caught_up_ms for each in own)
-    found.lag_s = max(0, time_ms - caught_up_ms) / 1000 if caught_up_ms else None
+    found.lag_s = max(0, now_ms() - caught_up_ms) / 1000 if caught_up_ms else None
     if stopped := problem or next((each.stopped for each in own if each.stopped), ""):
         found.state, found.problem = "stopped", stopped
     elif error := next((each.error for each in own if each.error), ""):
@@ -182,7 +171,6 @@ def status_of(
     elif not all(each.has_copier for each in own):
         found.state, found.problem = "no copier", _NO_COPIER
     else:
-        found.state = (
-            "caught up" if all(each.copier_ms - each.caught_up_ms < _CAUGHT_UP_MS for each in own) else "copying"
-        )
+        is_caught_up = all(each.copier_ms - each.caught_up_ms < _CAUGHT_UP_MS for each in own)
+        found.state = "caught up" if is_caught_up else "copying"
     return found

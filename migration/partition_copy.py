@@ -140,9 +140,8 @@ class PartitionCopy:
 
     def _check_last(self, theirs: RecordBatchHeader) -> None:
         ours = self._migration.target.read(self.name, self.end - 1, committed=False).records
-        if theirs.next_offset != self.end or not all(
-            is_same_batch(theirs, each) for _, each in list(batches(ours))[:1]
-        ):
+        is_same = all(is_same_batch(theirs, each) for _, each in list(batches(ours))[:1])
+        if theirs.next_offset != self.end or not is_same:
             raise _DivergedError(f"the source has lost records, and now has others at offset {self.end - 1}")
         self._epoch = theirs.partition_leader_epoch
 

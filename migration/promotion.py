@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Final
 
 from ..client.consume.positions import EARLIEST, LATEST
 from ..client.structs import ConfigResource, ConfigResourceType
@@ -17,8 +16,6 @@ from .survey import Migration, Selection
 from .target import PROMOTIONS, Target, TargetTopic, now_ms
 from .verification import Snapshot, snapshot, verify
 
-QUIET_S: Final = 10.0
-
 
 @dataclass(slots=True)
 class Promotion:
@@ -29,13 +26,7 @@ class Promotion:
     warnings: list[str] = field(default_factory=list)
 
 
-def promote(
-    migration: Migration,
-    quiet_s: float = QUIET_S,
-    on_event: Callable[[str], None] = lambda _: None,
-    *,
-    keep_changes: bool = False,
-) -> Promotion:
+def promote(migration: Migration, quiet_s: float, on_event: Callable[[str], None], *, keep_changes: bool) -> Promotion:
     """Copies the rest, checks it, and promotes all chosen topics, or none.
 
     :param quiet_s: for how long the topics must have got no record at the source
@@ -48,12 +39,12 @@ def promote(
     if waiting:
         rest = replace(migration, topics=Selection(waiting))
         _refuse(_reasons_to_wait(first, first))
-        copier = Copier(rest, on_event)
+        copier = Copier(rest, on_event, lambda _: None)
         copier.run(once=True)
         _refuse([f"{what}: {text}" for what, text in copier.problems.items() if what.startswith("topic")])
         found = verify(rest, reads_all=False)
         time.sleep(max(0.0, began + quiet_s - time.monotonic()))
-        _refuse(_reasons_to_wait(first, snapshot(rest, stable=True)) or found.differences)
+        _refuse(_reasons_to_wait(first, snapshot(rest, final=True)) or found.differences)
         if found.changes and not keep_changes:  # a group that was reset at the source would skip records
             _refuse([*found.changes, "Make these equal, or use --keep-changes if they are meant to differ."])
         warnings += (
@@ -102,15 +93,18 @@ def _reasons_to_wait(first: Snapshot, now: Snapshot) -> list[str]:
     waiting = {each.name for each in now.pairs if not each.is_promoted}
     reasons = [f"{each.name}: {each.problem}" for each in now.pairs if each.problem]
     for name, bounds in now.bounds.items():
-        if name.topic in waiting and (name not in first.bounds or bounds.end != first.bounds[name].end):
+        if name.topic not in waiting:
+            continue
+        if name not in first.bounds:
+            reasons.append(f"{name} was copied only now, so it is not known to be quiet; run this again")
+        elif bounds.end != first.bounds[name].end:
             reasons.append(f"{name} still gets records at the source; stop its producers")
-        elif name.topic in waiting and bounds.stable < bounds.end:
+        elif bounds.stable < bounds.end:
             reasons.append(f"{name} has an open transaction at the source; wait until it has ended or timed out")
     earlier = {each.name: each.offsets for each in first.groups}
     running = [each.name for each in now.groups if each.has_members or each.offsets != earlier.get(each.name)]
-    return reasons + [
-        f"the group {name} is still running at the source; stop it, or delete its offsets there" for name in running
-    ]
+    way_out = "stop it, or delete its offsets there"
+    return [*reasons, *(f"the group {name} is still running at the source; {way_out}" for name in running)]
 
 
 def _refuse(reasons: list[str]) -> None:
@@ -134,8 +128,5 @@ def _expiring(target: Target, topic: TargetTopic) -> str:
         return ""
     kept = target.offsets(topic.partitions, LATEST) | target.offsets(topic.partitions, now_ms() - retention_ms)
     count = sum(kept[name] - start for name, start in target.offsets(topic.partitions, EARLIEST).items())
-    return (
-        f"Retention will delete {count} offsets of {topic.info.name}, which are older than retention.ms."
-        if count > 0
-        else ""
-    )
+    text = f"Retention will delete {count} offsets of {topic.info.name}, which are older than retention.ms."
+    return text if count > 0 else ""

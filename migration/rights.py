@@ -19,6 +19,8 @@ def acls_of(migration: Migration) -> tuple[set[AccessControlEntry], set[AccessCo
         return set(), set()
     try:
         theirs = migration.source.patiently(migration.source.acls)
+    except SecurityDisabledError:
+        theirs = set()
     except ClusterAuthorizationFailedError:
         raise KafkaConfigurationError(
             "to read the ACLs, the user needs the operation Describe on the source cluster. Grant that, or use "
@@ -39,7 +41,7 @@ def copy_acls(migration: Migration, before: Set[AccessControlEntry]) -> set[Acce
     admin = migration.target.admin
     admin.create_acls(theirs - ours - before)  # first, because a new one may deny what a revoked one did
     if revoked := before - theirs:
-        admin.delete_acls(map(_exactly, revoked))
+        admin.delete_acls(map(AccessControlFilter.exactly, revoked))
     return theirs
 
 
@@ -54,7 +56,3 @@ def differing_quotas(migration: Migration) -> list[tuple[ClientQuota, Mapping[st
 def missing_quotas(migration: Migration) -> list[ClientQuota]:
     """Returns the quotas of those users, client ids and addresses that have none on Klamm."""
     return [each for each, limits in differing_quotas(migration) if limits is None]
-
-
-def _exactly(entry: AccessControlEntry) -> AccessControlFilter:
-    return AccessControlFilter(**{name: getattr(entry, name) for name in entry.__dataclass_fields__})

@@ -18,11 +18,16 @@ from uuid import UUID
 
 from kio.index import load_response_from_request
 from kio.schema.api_versions.v0.request import ApiVersionsRequest
+from kio.schema.consumer_group_describe.v0.request import ConsumerGroupDescribeRequest
 from kio.schema.describe_acls.v2.request import DescribeAclsRequest
 from kio.schema.describe_client_quotas.v1.request import DescribeClientQuotasRequest
 from kio.schema.describe_configs.v4.request import DescribeConfigsRequest, DescribeConfigsResource
+from kio.schema.describe_groups.v5.request import DescribeGroupsRequest
 from kio.schema.describe_log_dirs.v2.request import DescribeLogDirsRequest
-from kio.schema.describe_share_group_offsets.v0 import request as share_offsets
+from kio.schema.describe_share_group_offsets.v0.request import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+)
 from kio.schema.describe_user_scram_credentials.v0.request import DescribeUserScramCredentialsRequest
 from kio.schema.fetch.v13.request import FetchPartition, FetchRequest, FetchTopic
 from kio.schema.list_config_resources.v1.request import ListConfigResourcesRequest
@@ -37,6 +42,7 @@ from ..client.structs import BrokerAddress, ConfigResourceType, OffsetAndMetadat
 from ..deploy.image.tools.client_settings import ClientSettings
 from ..deploy.image.tools.connection import Connection, check
 from ..proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
+from ..proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolError, ConsumerProtocolSubscription
 from ..proto.errors import ErrorCode, KafkaConfigurationError, KafkaError, LeaderNotAvailableError, NetworkError
 from ..proto.identifiers import NONE_ID, TopicPartition
 
@@ -45,6 +51,8 @@ T = TypeVar("T")
 PATIENCE_S: Final = 60.0
 """How long an error that may pass is retried before a command gives up."""
 RETRY_S: Final = 0.3
+WITHOUT_MEMBERS: Final = ("Empty", "Dead")
+"""The states of a group that is not running."""
 PARTITION_BYTES: Final = 2 << 20
 _FETCH_BYTES: Final = 8 << 20
 """With one fetch at a time for each broker, this bounds the memory of a copy."""
@@ -155,9 +163,8 @@ class Source:
         for result in self._configs(ConfigResourceType.TOPIC, list(listed)):
             topic, error = listed[result.resource_name], ""
             allowed = topic.topic_authorized_operations  # negative if the broker does not say
-            if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED or not (
-                allowed < 0 or allowed >> Operation.READ & 1
-            ):
+            may_read = allowed < 0 or allowed >> Operation.READ & 1
+            if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED or not may_read:
                 error = "the user needs the operations Read and DescribeConfigs on it at the source"
             elif result.error_code or topic.topic_id is None:
                 error = f"the source does not describe it: {result.error_message or 'it has no id'}"
@@ -239,9 +246,11 @@ class Source:
 
     # --- groups ----------------------------------------------------------------------------------------------
 
-    def groups(self, topics: Collection[str], *, stable: bool = False) -> list[SourceGroup]:
-        """Returns the groups that have offsets in these topics. With `stable`, no transaction may be about to change
-        one of them (KIP-447).
+    def groups(self, topics: Collection[str], *, final: bool = False) -> list[SourceGroup]:
+        """Returns the groups that have offsets in these topics.
+
+        The `final` look before a promotion also finds those that are about to get some: it waits for transactions with
+        offsets (KIP-447), and includes running groups that have never committed.
         """
         if any(name.topic == _OFFSETS_TOPIC and each.broker_id < 0 for name, each in list(self._leaders.items())):
             raise LeaderNotAvailableError("some groups have no coordinator at the source")
@@ -249,26 +258,39 @@ class Source:
         for broker_id in self._brokers:  # each lists the groups that it coordinates
             for group in self._ask(broker_id, ListGroupsRequest()).groups:
                 name, is_share_group = group.group_id, group.protocol_type == "share"
+                about, has_members = f"group {name!r} at the source", group.group_state not in WITHOUT_MEMBERS
                 if is_share_group:
-                    wanted = _build(share_offsets.DescribeShareGroupOffsetsRequestGroup, group_id=name, topics=None)
-                    [result] = self._ask(
-                        broker_id, share_offsets.DescribeShareGroupOffsetsRequest(groups=(wanted,))
-                    ).groups
+                    wanted = _build(DescribeShareGroupOffsetsRequestGroup, group_id=name, topics=None)
+                    [result] = self._ask(broker_id, DescribeShareGroupOffsetsRequest(groups=(wanted,))).groups
                 else:
-                    request = _build(OffsetFetchRequest, group_id=name, topics=None, require_stable=stable)
-                    result = self._ask(broker_id, request, about=f"group {name!r} at the source")
-                if offsets := _offsets_of(result, topics, f"group {name!r} at the source"):
-                    found.append(SourceGroup(name, is_share_group, group.group_state not in ("Empty", "Dead"), offsets))
+                    request = _build(OffsetFetchRequest, group_id=name, topics=None, require_stable=final)
+                    result = self._ask(broker_id, request, about)
+                offsets = _offsets_of(result, topics, about)
+                may_commit = final and has_members and group.protocol_type == CONSUMER_PROTOCOL_TYPE
+                if offsets or (may_commit and not self._topics_read_by(broker_id, name).isdisjoint(topics)):
+                    found.append(SourceGroup(name, is_share_group, has_members, offsets))
+        return found
+
+    def _topics_read_by(self, broker_id: int, group_id: str) -> set[str]:
+        request = _build(DescribeGroupsRequest, groups=(group_id,), include_authorized_operations=False)
+        [group] = self._ask(broker_id, request).groups
+        check(group, f"group {group_id!r} at the source")
+        if not group.members and self._serves(ConsumerGroupDescribeRequest):  # it may use the protocol of KIP-848
+            request = _build(ConsumerGroupDescribeRequest, group_ids=(group_id,), include_authorized_operations=False)
+            members = self._ask(broker_id, request).groups[0].members
+            return {each.topic_name for member in members for each in member.target_assignment.topic_partitions}
+        found: set[str] = set()
+        for member in group.members:
+            with suppress(ConsumerProtocolError):  # it is empty during a rebalance
+                found.update(ConsumerProtocolSubscription.decode(member.member_metadata).topics)
         return found
 
     def group_settings(self) -> dict[str, dict[str, str]]:
         """Returns what is set on each group. Kafka can list that from 4.1 on (KIP-1142)."""
         request = _build(ListConfigResourcesRequest, resource_types=(int(ConfigResourceType.GROUP),))
-        names = (
-            [each.resource_name for each in self._ask_any(request).config_resources] if self._serves(request) else []
-        )
+        listed = self._ask_any(request).config_resources if self._serves(request) else ()
         found = {}
-        for result in self._configs(ConfigResourceType.GROUP, names):
+        for result in self._configs(ConfigResourceType.GROUP, [each.resource_name for each in listed]):
             check(result, f"the settings of group {result.resource_name!r} at the source")
             found[result.resource_name] = {
                 each.name: each.value for each in result.configs if each.config_source == _GROUP_CONFIG
@@ -278,10 +300,10 @@ class Source:
     # --- rights ----------------------------------------------------------------------------------------------
 
     def acls(self) -> set[AccessControlEntry]:
-        """It is empty if the source has no authorizer."""
+        """:raises SecurityDisabledError: the source has no authorizer"""
         nothing = dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
         anything = dict.fromkeys(("resource_type_filter", "pattern_type_filter", "operation", "permission_type"), _ANY)
-        response = self._ask_any(_build(DescribeAclsRequest, **nothing, **anything), ErrorCode.SECURITY_DISABLED)
+        response = self._ask_any(_build(DescribeAclsRequest, **nothing, **anything))
         return {
             AccessControlEntry(
                 ResourceType(resource.resource_type),
@@ -325,23 +347,20 @@ class Source:
     def _ask(self, broker_id: int, request: Any, about: str = "the source") -> Any:
         if broker_id not in self._brokers:
             raise LeaderNotAvailableError("it has no leader at the source")
-        return _checked(self._call(self._brokers[broker_id], request), about)
+        return self._call(self._brokers[broker_id], request, about)
 
-    def _ask_any(self, request: Any, expected: ErrorCode = ErrorCode.NONE) -> Any:
+    def _ask_any(self, request: Any) -> Any:
         """Tries the brokers with an open connection first, so that a dead one costs time only once."""
         addresses = dict.fromkeys((*self._settings.servers, *self._brokers.values()))
         problems = []
         for address in sorted(addresses, key=lambda each: not self._idle[each]):
             try:
-                response = self._call(address, request)
+                return self._call(address, request, f"{type(request).__name__} at the source")
             except NetworkError as error:
                 problems.append(str(error))
-                continue
-            is_expected = getattr(response, "error_code", None) == expected
-            return response if is_expected else _checked(response, f"{type(request).__name__} at the source")
         raise NetworkError("; ".join(problems))
 
-    def _call(self, address: BrokerAddress, request: Any) -> Any:
+    def _call(self, address: BrokerAddress, request: Any, about: str) -> Any:
         connection = None
         try:
             with suppress(IndexError):
@@ -361,6 +380,8 @@ class Source:
         self._idle[address].append(connection)
         if self._closed.is_set():
             self._disconnect(address)
+        if hasattr(response, "error_code"):
+            check(response, about)
         return response
 
     def _disconnect(self, address: BrokerAddress) -> None:
@@ -372,12 +393,6 @@ class Source:
 def _build(message: Any, **fields: Any) -> Any:
     """Makes a message of kio from plain values, which its types would each want wrapped."""
     return message(**fields)
-
-
-def _checked(response: Any, about: str) -> Any:
-    if hasattr(response, "error_code"):
-        check(response, about)
-    return response
 
 
 def _by_partition(topics: Iterable[Any]) -> dict[TopicPartition, Any]:

@@ -47,13 +47,11 @@ class Selection:
 
     def copies_in(self, target: Target) -> dict[str, TargetTopic]:
         """Returns the chosen copies, also promoted ones. :raises KafkaConfigurationError: a pattern matches none"""
-        topics = sorted(target.topics(self.may_have).items())
-        found = {
-            name: each
-            for name, each in topics
-            if (each.copy_of or each.is_promoted) and self.has(name, each.is_for_delays)
-        }
-        found = {name: each for name, each in found.items() if not each.copy_of.startswith(RESTORE_PREFIX)}
+        found = {}
+        for name, each in sorted(target.topics(self.may_have).items()):
+            is_copy = each.is_promoted or (each.copy_of and not each.copy_of.startswith(RESTORE_PREFIX))
+            if is_copy and self.has(name, each.is_for_delays):
+                found[name] = each
         self.check(list(found), "copy")
         return found
 
@@ -133,21 +131,11 @@ def pair_of(
     if pair.is_promoted:
         return pair
     if source is None:
-        return pair._replace(
-            problem="the source no longer has it, or hides it from this user. Delete the copy, or keep it with "
-            f"`klamm migrate promote --force {name}`"
-        )
-    if source.error:
-        return pair._replace(problem=source.error)
+        way_out = f"Delete the copy, or keep it with `klamm migrate promote --force {name}`"
+        return pair._replace(problem=f"the source no longer has it, or hides it from this user. {way_out}")
     copy_of = f"{cluster_id}/{source.topic_id}{FOR_DELAYS if source.settings.get(BINDING) else ''}"
-    if target is not None and not target.copy_of:
-        return pair._replace(
-            problem="Klamm has a topic with this name that is no copy, or was promoted long ago. Use --exclude"
-        )
-    if target is not None and target.copy_of != copy_of:
-        return pair._replace(problem=f"Klamm has a copy of another topic with this name. {start_over(name)}")
-    if target is not None and len(target.partitions) > source.partitions:
-        return pair._replace(problem=f"the copy has more partitions than the source. {start_over(name)}")
+    if problem := source.error or (target and _conflict(target, copy_of, source.partitions)):
+        return pair._replace(problem=problem)
     changes = {COPY_OF: copy_of} if target is None else {}
     # Values are compared, and not their sources: Kafka calls what follows from log.retention.hours a default.
     for setting in source.settings.keys() & TOPIC_CONFIG_KEYS.keys() - _NOT_COPIED:
@@ -157,6 +145,17 @@ def pair_of(
         if key.normalized(value) != key.normalized((defaults if target is None else target.settings)[setting]):
             changes[setting] = value
     return pair._replace(changes=dict(sorted(changes.items())))
+
+
+def _conflict(target: TargetTopic, copy_of: str, partitions: int) -> str:
+    """Says why this topic of Klamm cannot be continued as the copy, or returns ""."""
+    if not target.copy_of:
+        return "Klamm has a topic with this name that is no copy, or was promoted long ago. Use --exclude"
+    if target.copy_of != copy_of:
+        return f"Klamm has a copy of another topic with this name. {start_over(target.info.name)}"
+    if len(target.partitions) > partitions:
+        return f"the copy has more partitions than the source. {start_over(target.info.name)}"
+    return ""
 
 
 def left_out_settings(topic: SourceTopic) -> list[str]:

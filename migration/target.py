@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import Any, Final, NamedTuple
@@ -54,9 +54,7 @@ class Note:
 
     def at(self, end: int) -> OffsetAndMetadata:
         """Returns the commit that stores it. Texts are cut, so that they fit its metadata."""
-        fields = {
-            name: each[:_TEXT_LENGTH_MAX] if isinstance(each, str) else each for name, each in asdict(self).items()
-        }
+        fields = {key: it[:_TEXT_LENGTH_MAX] if isinstance(it, str) else it for key, it in asdict(self).items()}
         return OffsetAndMetadata(end, json.dumps(fields, ensure_ascii=False))
 
     @property
@@ -92,8 +90,8 @@ class TargetTopic(NamedTuple):
 class Target:
     """Any thread may call it. All methods raise `KafkaError`."""
 
-    def __init__(self, **arguments: Any) -> None:
-        """Takes the SDK's `CommonArguments`."""
+    def __init__(self, bootstrap_servers: str | None) -> None:
+        arguments: dict[str, Any] = {"bootstrap_servers": bootstrap_servers, "client_id": "klamm-migrate"}
         self.admin: Final = Admin(**arguments)
         self._config = admin_config(arguments)
         self._cluster: ClusterClient | None = None
@@ -105,22 +103,25 @@ class Target:
 
     def topics(self, is_wanted: Callable[[str], bool]) -> dict[str, TargetTopic]:
         infos = [each for each in self.admin.describe_topics() if not each.is_internal and is_wanted(each.name)]
-        resources = [ConfigResource(ConfigResourceType.TOPIC, each.name) for each in infos]
-        settings = {}
-        for start in range(0, len(resources), _PER_REQUEST):
-            for resource, entries in self.admin.describe_configs(resources[start : start + _PER_REQUEST]).items():
-                settings[resource.name] = {each.name: each.value for each in entries}
+        settings = self.settings(ConfigResourceType.TOPIC, [each.name for each in infos])
         # After the settings, because a promotion changes those last.
         promoted: dict[str, dict[TopicPartition, int]] = {}
         for name, offset in self.offsets_of(PROMOTIONS).items():
             promoted.setdefault(name.topic, {})[name] = offset
         return {each.name: TargetTopic(each, settings[each.name], promoted.get(each.name, {})) for each in infos}
 
+    def settings(self, kind: ConfigResourceType, names: Iterable[str]) -> dict[str, dict[str, str]]:
+        """Returns the effective settings of any number of topics, groups or brokers."""
+        resources, found = [ConfigResource(kind, name) for name in names], {}
+        for start in range(0, len(resources), _PER_REQUEST):
+            for resource, entries in self.admin.describe_configs(resources[start : start + _PER_REQUEST]).items():
+                found[resource.name] = {each.name: each.value for each in entries}
+        return found
+
     def defaults(self) -> dict[str, str]:
         """Returns the settings that a new topic would have."""
         broker = next(each for each in self.admin.describe_cluster().brokers if not each.fenced)
-        resource = ConfigResource(ConfigResourceType.BROKER, str(broker.broker_id))
-        values = {each.name: each.value for each in self.admin.describe_configs([resource])[resource]}
+        [values] = self.settings(ConfigResourceType.BROKER, [str(broker.broker_id)]).values()
         return {name: values.get(key.broker_synonym, key.default or "") for name, key in TOPIC_CONFIG_KEYS.items()}
 
     def bounds(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, Bounds]:
@@ -135,13 +136,10 @@ class Target:
 
     def read(self, partition: TopicPartition, offset: int, *, committed: bool) -> Fetched:
         """Like `Source.read`."""
-        request = pb.FetchRequest(
-            max_bytes=PARTITION_BYTES, isolation_level=pb.READ_COMMITTED if committed else pb.READ_UNCOMMITTED
-        )
-        epochs = {"current_leader_epoch": NONE_ID, "last_fetched_epoch": NONE_ID}
-        request.partitions.add(
-            **partition._asdict(), **epochs, fetch_offset=offset, partition_max_bytes=PARTITION_BYTES
-        )
+        level = pb.READ_COMMITTED if committed else pb.READ_UNCOMMITTED
+        request = pb.FetchRequest(max_bytes=PARTITION_BYTES, isolation_level=level)
+        wanted = request.partitions.add(**partition._asdict(), fetch_offset=offset, partition_max_bytes=PARTITION_BYTES)
+        wanted.current_leader_epoch = wanted.last_fetched_epoch = NONE_ID
 
         async def fetch() -> Any:
             cluster = self._cluster = self._cluster or ClusterClient(self._config)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from ..client.structs import ConfigResource, ConfigResourceType
+from ..client.structs import ConfigResourceType
 from ..proto.access_control import ResourceType
 from ..proto.identifiers import TopicPartition
 from ..schemas.importing import Imported, copy_registry
@@ -19,7 +19,7 @@ from .comparison import difference
 from .groups import behind, group_settings, source_groups
 from .partition_copy import REFRESH_S
 from .rights import acls_of, differing_quotas
-from .source import Bounds, SourceGroup
+from .source import WITHOUT_MEMBERS, Bounds, SourceGroup
 from .survey import Migration, Pair, survey
 
 _WAIT_S: Final = 3.5 * REFRESH_S
@@ -47,11 +47,11 @@ class Snapshot(NamedTuple):
     groups: Sequence[SourceGroup]
 
 
-def snapshot(migration: Migration, *, stable: bool = False) -> Snapshot:
-    """With `stable`, it waits for transactions that are about to commit offsets of groups."""
+def snapshot(migration: Migration, *, final: bool = False) -> Snapshot:
+    """For `final`, see `Source.groups`."""
     source, pairs = migration.source, survey(migration)
     sound = [each for each in pairs if not each.problem]
-    groups = source_groups(migration, {each.name for each in sound if not each.is_promoted}, stable=stable)
+    groups = source_groups(migration, {each.name for each in sound if not each.is_promoted}, final=final)
     partitions = [name for each in sound for name in each.partitions]
     return Snapshot(pairs, source.patiently(lambda: source.bounds(partitions)), groups)
 
@@ -108,14 +108,12 @@ def _compare_offsets(migration: Migration, before: Snapshot) -> tuple[Verificati
             assert pair.target is not None
             first, last, promoted_at = before.bounds[name], after.bounds[name], pair.target.promoted_at.get(name, 0)
             if pair.is_promoted and last.end > promoted_at:
-                found.differences.append(
-                    f"{name}: the source has got {last.end - promoted_at} offsets since the promotion"
-                )
+                found.differences.append(f"{name}: the source got {last.end - promoted_at} offsets after the promotion")
             for words, least, value, most in zip(_WORDS, first, ours[name], last, strict=True):
                 if not pair.is_promoted and not least <= value <= most:
                     found.differences.append(f"{name}: the copy {words} offset {value}, and the source {words} {most}")
             ends[name] = min(first.end, promoted_at if pair.is_promoted else ours[name].end)
-    running = {each.group_id for each in target.admin.list_consumer_groups() if each.state not in ("Empty", "Dead")}
+    running = {each.group_id for each in target.admin.list_consumer_groups() if each.state not in WITHOUT_MEMBERS}
     latest = {each.name: each.offsets for each in after.groups}
     for group in before.groups:
         here, there = offsets[group.name], {**group.offsets, **latest.get(group.name, {})}
@@ -146,30 +144,23 @@ def _differences_of_topic(pair: Pair) -> Iterator[str]:
 
 def _compare_the_rest(migration: Migration, before: Snapshot, found: Verification) -> None:
     """Adds the differences of schemas, ACLs, quotas and the settings of groups."""
-    admin, schemas = migration.target.admin, schemas_to_copy(migration)
+    schemas = schemas_to_copy(migration)
     found.differences += (f"Klamm's registry lacks {each}" for each in (*schemas.added, *schemas.changed))
     found.differences += schemas.conflicts
     theirs, ours = acls_of(migration)
     found.differences += sorted(f"Klamm lacks the ACL: {each}" for each in theirs - ours)
     groups = {each.name for each in before.groups}
-    copied = {
-        ResourceType.TOPIC: {each.name for each in before.pairs if not each.is_promoted},
-        ResourceType.GROUP: groups,
-    }
+    topics = {each.name for each in before.pairs if not each.is_promoted}
+    copied = {ResourceType.TOPIC: topics, ResourceType.GROUP: groups}
     extra = (each for each in ours - theirs if each.name in copied.get(each.resource_type, ()))
     found.changes += sorted(f"only Klamm has the ACL: {each}" for each in extra)
     for quota, limits in differing_quotas(migration):
         lines = found.differences if limits is None else found.changes
         lines.append(f"the quota of {dict(quota.entity)} is {limits} on Klamm, and {quota.limits} at the source")
-    for name, settings in group_settings(migration).items():
-        if name in groups:
-            resource = ConfigResource(ConfigResourceType.GROUP, name)
-            here = {each.name: each.value for each in admin.describe_configs([resource])[resource]}
-            differing = sorted(key for key, value in settings.items() if here.get(key) != value)
-            found.changes += (
-                f"group {name}: {key} is {here.get(key)} on Klamm, and {settings[key]} at the source"
-                for key in differing
-            )
+    settings = group_settings(migration)
+    for name, here in migration.target.settings(ConfigResourceType.GROUP, sorted(groups & settings.keys())).items():
+        for key, value in sorted(settings[name].items() - here.items()):
+            found.changes.append(f"group {name}: {key} is {here.get(key)} on Klamm, and {value} at the source")
 
 
 def schemas_to_copy(migration: Migration) -> Imported:

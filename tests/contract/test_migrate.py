@@ -191,6 +191,24 @@ def test_verify_finds_a_planted_difference(source: KafkaSide, admin: Admin, run:
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_promote_waits_for_a_group_that_has_never_committed(
+    source: KafkaSide, admin: Admin, run: Migrate, name: str, protocol: str
+) -> None:
+    """Its first commit would stay at the source, and on Klamm it would repeat or skip records."""
+    source.create(name)
+    source.write(name, TEN)
+    run("copy", "--once")
+    with closing(source.consumer(name, group_protocol=protocol, auto_offset_reset="earliest")) as consumer:
+        consumer.subscribe([name])
+        assert len(consumer.consume(3, WAIT_S)) == 3
+        assert f"group {name}" in run("promote", exit_code=1).stderr
+        consumer.commit(asynchronous=False)
+    run("promote")
+    assert [each.offset for each in admin.list_consumer_group_offsets(name).values()] == [3]
+
+
+@pytest.mark.full
 def test_a_missed_tombstone_stops_only_its_topic_until_it_is_copied_again(
     source: KafkaSide, target: LocalCluster, run: Migrate, name: str
 ) -> None:
