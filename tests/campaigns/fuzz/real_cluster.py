@@ -18,7 +18,7 @@ from typing import Final
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from harness.kafka_client import KafkaClient
 from harness.raw_client import node_log, resident_bytes
-from klamm.client import Admin, NewTopic
+from klamm.client import Admin, NewTopic, Producer
 from klamm.cluster.security.scram_credential import ScramMechanism
 from klamm.deploy.local import LocalCluster
 
@@ -51,7 +51,10 @@ class RealAttack:
         with Admin(**cluster.client_settings("klamm", "admin")) as admin:
             admin.create_topics([NewTopic(name, 1, 1) for name in _TOPICS])
             topics = admin.describe_topics(_TOPICS[:2])
-        vocabulary = Vocabulary([topic.name for topic in topics], [topic.topic_id for topic in topics])
+            with Producer(**cluster.client_settings("klamm", "admin")) as producer:
+                producer.send(_TOPICS[0], b"first").get()
+            [[first]] = admin.describe_producers([(_TOPICS[0], 0)]).values()
+        vocabulary = Vocabulary([each.name for each in topics], [each.topic_id for each in topics], first.producer_id)
         self._plans = {who: Plan(f"{seed} {who.name}", who, vocabulary) for who in (Who.UNAUTHENTICATED, Who.USER)}
 
     async def run(self, frames: int) -> None:

@@ -53,11 +53,16 @@ class Vocabulary:
 
     topics: Sequence[str]
     topic_ids: Sequence[UUID]
+    last_producer_id: int  # each cluster begins to count at a random number
     users: Sequence[str] = ("ann", "bob")
     groups: Sequence[str] = ("g", "g-consumer", "g-static", "g-share", "g-streams")
     members: Sequence[str] = ("", "m1", "m2", UNIQUE)
     transactional_ids: Sequence[str] = ("tx1", "tx2")
-    producer_ids: Sequence[int] = (-1, 0, 1, 1000, 1001)
+
+    @property
+    def producer_ids(self) -> Sequence[int]:
+        """None, one of another cluster, the last that was given out, and the next ones, which attackers will get."""
+        return (-1, 0, *range(self.last_producer_id, self.last_producer_id + 4))
 
 
 # Plausible values for fields with these names. Other fields get any text or number.
@@ -124,7 +129,7 @@ class Requests:
     def __init__(self, random: Random, vocabulary: Vocabulary) -> None:
         self._random = random
         self.vocabulary = vocabulary
-        self._batches = valid_batches()
+        self._batches = (*valid_batches(), *_batches_of(vocabulary.producer_ids[2:]))
 
     def frame(self, api: Api, version: int) -> bytes:
         """A request with its header, but without its length."""
@@ -249,16 +254,19 @@ def valid_batches() -> tuple[bytes, ...]:
     """Record batches of all kinds: every codec, transactions, what other producers send, and bombs."""
     values = [b"value %d" % number for number in range(20)]
     plain = [bytes(record_batch(values, compression=codec, timestamps=1_700_000_000_000)) for codec in range(5)]
-    idempotent = [
-        bytes(record_batch(producer_id=producer, producer_epoch=0, base_sequence=sequence, transactional=transactional))
-        for producer in (0, 1000, 1001)
-        for sequence in (0, 1)
-        for transactional in (False, True)
-    ]
     strange = [each.batch(1_700_000_000_000) for each in STRANGE.values()]
     bombs = [bytes(record_batch([bytes(1 << 20)], compression=codec)) for codec in range(1, 5)]
     small = [batch(record(), 1)] * 20
-    return (*plain, *plain, *idempotent, *strange, *bombs, *small, b"")
+    return (*plain, *plain, *_batches_of([0]), *strange, *bombs, *small, b"")
+
+
+def _batches_of(producer_ids: Sequence[int]) -> list[bytes]:
+    return [
+        bytes(record_batch(producer_id=producer, producer_epoch=0, base_sequence=sequence, transactional=transactional))
+        for producer in producer_ids
+        for sequence in (0, 1)
+        for transactional in (False, True)
+    ]
 
 
 def versions() -> list[tuple[Api, int]]:

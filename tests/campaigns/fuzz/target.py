@@ -118,12 +118,17 @@ class Target:
             assert not response.error_code, response
         self.neighbour = Neighbour(self)
         await self.neighbour.until_served()
+        given = await self.neighbour.call(
+            "init_producer_id", 1, transactional_id=None, transaction_timeout=timedelta(seconds=10)
+        )
+        assert not given.error_code, given
+        self._last_producer_id: int = given.producer_id
 
     @property
     def vocabulary(self) -> Vocabulary:
         topics = self.context.image().topics
         names = [name for name in _TOPICS if name != NEIGHBOUR]
-        return Vocabulary(names, [UUID(int=topics[name].topic_id.int) for name in names])
+        return Vocabulary(names, [UUID(int=topics[name].topic_id.int) for name in names], self._last_producer_id)
 
     def report_violation(self, text: str) -> None:
         """Notes what a broker should never do."""
