@@ -1,6 +1,6 @@
 """Builds the container image and tests it with real containers.
 
-It needs root and Debian or Ubuntu with docker.io, iproute2, gcc and python3-dev.
+It needs root and Debian or Ubuntu with docker.io, iproute2, curl, wget, gcc and python3-dev.
 Without docker compose or Helm, their tests are skipped.
 The tests have a Docker daemon of their own, with its own data and network: it ends with them, and changes neither the
 firewall of this machine nor another daemon. No image is pulled. What comes from the package index is downloaded before,
@@ -20,7 +20,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 PYTHON: Final = "/usr/bin/python3"  # the one that the base image gets
-NEEDED: Final = ("dockerd", "ip", "iptables", "unshare", "dpkg")
+NEEDED: Final = ("dockerd", "ip", "iptables", "unshare", "dpkg", "curl", "wget")
 
 
 def why_not() -> str | None:
@@ -29,7 +29,7 @@ def why_not() -> str | None:
         return "root"
     missing = [program for program in NEEDED if shutil.which(program) is None]
     if missing:
-        return f"{', '.join(missing)} (apt install docker.io iproute2)"
+        return f"{', '.join(missing)} (apt install docker.io iproute2 curl wget)"
     if shutil.which("gcc") is None or not any(Path("/usr/include").glob("python3*/Python.h")):
         return "a C compiler and Python's headers (apt install gcc libc6-dev python3-dev)"
     suits = "import ensurepip, sys; sys.exit(sys.version_info < (3, 11))"
