@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from harness.klamm_command import run_klamm
+from harness.waiting import wait_for
 from klamm.client import (
     Admin,
     AsyncAdmin,
@@ -452,8 +453,7 @@ def test_a_topic_that_is_still_there_keeps_its_settings(source: str, tmp_path: P
         admin.create_topics([NewTopic("kept", 1, 1, topic_configs={"retention.ms": "3600000"})])
         with Producer(bootstrap_servers=source, transactional_id="marks") as producer, producer.transaction():
             producer.send("kept", b"record")
-        while [each.offset for each in admin.list_offsets({("kept", 0): -1}).values() if each] != [2]:
-            time.sleep(0.01)
+        wait_for(lambda: [each.offset for each in admin.list_offsets({("kept", 0): -1}).values() if each] == [2])
         asyncio.run(back_up(tmp_path, ["kept"], bootstrap_servers=source))
         admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "kept", {"retention.ms": "7200000"})])
         assert asyncio.run(restore(tmp_path, ["kept"], bootstrap_servers=source)).records == 0

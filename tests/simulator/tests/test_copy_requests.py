@@ -71,7 +71,7 @@ class Copy:
 
     async def set_source(self, source: str | None) -> None:
         await self.admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "t", {COPY_OF: source})])
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(0.1)  # for the brokers to learn it, in simulated time
 
     async def restart_brokers(self) -> None:
         for broker in self.world.brokers.values():
@@ -139,6 +139,22 @@ def test_rule_48_a_copy_jumps_to_the_start_of_its_source(start: int) -> None:
         assert await copy.admin.delete_records({COPY: start + 1}) == {COPY: start + 1}
 
     play(story, 2, cleanup_policy="compact")
+
+
+def test_rule_48_a_new_producer_is_not_mistaken_for_a_copied_one() -> None:
+    async def story(copy: Copy) -> None:
+        # Kafka's first producers. With one of their ids, the first record of a new one would look like a retry.
+        theirs = [
+            bytes(keyed_batch([(None, b"%d" % each)], base_offset=each, producer_id=each, producer_epoch=0, sequence=0))
+            for each in range(50)
+        ]
+        assert await copy.append(0, *theirs) == 50
+        await copy.set_source(None)
+        async with AsyncProducer(bootstrap_servers=copy.world.bootstrap_servers) as producer:
+            assert (await producer.send_and_wait("t", b"50")).offset == 50
+        assert await copy.read() == list(range(51))
+
+    play(story, retention_ms="-1")
 
 
 def test_rule_48_nobody_else_writes_to_a_copy_until_it_is_promoted() -> None:
