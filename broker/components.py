@@ -66,6 +66,7 @@ from .transactions.subsystem import TransactionSubsystem
 from .workers.no_workers import NoWorkers
 
 if TYPE_CHECKING:
+    from .tiering.tiering import Tiering
     from .workers.processes import Workers
 
 COMMAND_TIMEOUT_MS: Final = 10_000
@@ -98,6 +99,8 @@ class BrokerComponents:
         self._kafka = kafka
         self._fail = on_fatal
         self._on_replicas = on_replicas
+        self._file_system = file_system
+        self.tiering: Tiering | None = None
         self._forwarding = ForwardingService()
         self._authorizer = Authorizer(config.authorization, self.image, clock)
         self._build_lifecycle()
@@ -117,6 +120,23 @@ class BrokerComponents:
     def is_connected(self, connection_id: int) -> bool:
         """True if this connection to the Kafka listener is still open."""
         return self._kafka is not None and self._kafka.is_connected(connection_id)
+
+    def build_tiering(self, cluster_id: str) -> None:
+        """Call it before the first metadata, if the broker has a bucket."""
+        from .bucket.bucket import Bucket, open_store
+        from .tiering.tiering import Tiering
+
+        self.tiering = Tiering(
+            Bucket(open_store(self._config.bucket, self._file_system), cluster_id),
+            self._config.bucket,
+            replicas=self.replica_manager,
+            metadata=self.metadata,
+            broker_epoch=lambda: self.lifecycle.broker_epoch,
+            submit=self._submit,
+            clock=self._clock,
+            retention_check_interval_ms=self._config.retention_check_interval_ms,
+            on_fatal=self._fail,
+        )
 
     def _build_lifecycle(self) -> None:
         config = self._config

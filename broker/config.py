@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from ..cluster.process.monitoring.config import HTTP_LISTENER, MonitoringConfig
+from ..cluster.remote_log import SYSTEM_ENABLE
 from ..cluster.security.authorization import Authorization, authorization_remarks
 from ..cluster.settings.cluster_wide import OF_A_BROKER, ClusterWideConfig, given_texts
 from ..cluster.settings.config_errors import ConfigErrors
@@ -42,6 +43,7 @@ from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, RECORD_BATCH_BYTE
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork
+from .bucket.config import BucketConfig
 from .groups.group_config import GroupConfig
 from .listener_warnings import listener_remarks, open_to_clients
 from .listeners import (
@@ -253,6 +255,7 @@ class BrokerConfig:
     cluster_wide: Mapping[str, str] = derived_from(ClusterWideConfig, default_factory=dict)
     groups: GroupConfig = section(GroupConfig)
     transactions: TransactionConfig = section(TransactionConfig)
+    bucket: BucketConfig = section(BucketConfig)
     log_cleaner: LogCleanerConfig = section(LogCleanerConfig)
     network: NodeNetwork = derived_from(NodeNetworkConfig)  # the way to the other nodes
     authorization: Authorization = section(Authorization)
@@ -400,6 +403,8 @@ class BrokerConfig:
             ),
         )
         check_ports(config.num_workers, config.ports)
+        if config.bucket.url is not None:
+            return replace(config, cluster_wide={**config.cluster_wide, SYSTEM_ENABLE: "true"})
         return config
 
 

@@ -9,7 +9,8 @@ clean-shutdown marker last.
 
 Workers, if there are any, start and stop at the same time (`workers/processes.py`).
 
-The code for workers, logins and TLS is imported only if the settings ask for them, and then before the broker serves.
+The code for workers, logins, TLS and the bucket is imported only if the settings ask for them, and then before the
+broker serves.
 """
 
 from __future__ import annotations
@@ -241,6 +242,8 @@ class BrokerServer:
         self._serving_since_ms = self._clock.monotonic_ms()
         self._grpc.health.set_serving(True)
         components.stall_watch.start()
+        if components.tiering is not None:
+            components.tiering.start()
         components.lifecycle.ready_to_unfence()
 
     def _cut_off_changed(self) -> None:
@@ -417,6 +420,8 @@ class BrokerServer:
         self._has_registered = True
         self._controller.cluster_id_expected = cluster_id
         self._log_dirs.set_cluster_id(cluster_id)
+        if config.bucket.url is not None:
+            components.build_tiering(cluster_id)
         await components.replica_manager.start()
         await components.groups.start()
         await components.transactions.coordinator.start()
@@ -502,6 +507,8 @@ class BrokerServer:
         if self._serving:
             self._grpc.health.set_serving(False)
             components.jobs.shutdown()
+        if components.tiering is not None:
+            await components.tiering.stop()
         # This comes first, because new metadata would make this broker write to logs that are being closed.
         with _logged_if_slow("metadata"):
             await components.metadata.stop()

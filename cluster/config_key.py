@@ -134,8 +134,3 @@ def number_key(
 ) -> ConfigKey:
     top = high if high is not None else (_INT_MAX if kind == "int" else LONG_MAX)
     return ConfigKey(name, kind, integer(low, top), None if default is None else str(default), documentation, synonym)
-
-
-def fixed_key(name: str, kind: str, value: str, synonym: str, documentation: str) -> ConfigKey:
-    """A Kafka key that accepts only Kafka's default, so that programs which set the default keep working."""
-    return ConfigKey(name, kind, choice(value, hint="; Klamm knows no other"), value, documentation, synonym)

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from ..proto.bucket_pb2 import RemoteLogRecord
 from ..proto.identifiers import (
     NONE_ID,
     BrokerId,
@@ -20,6 +21,7 @@ from ..proto.identifiers import (
     NodeId,
     ProducerId,
     TopicId,
+    TopicIdPartition,
     topic_id_of,
 )
 from ..proto.metadata_pb2 import (
@@ -50,6 +52,7 @@ from .records import (
     topic_record,
 )
 from .recovery import KEEP_EVERYTHING, Recovery
+from .remote_log import NO_REMOTE_LOG
 from .security.access_rules import AccessRules
 from .security.acls import AccessControlEntry
 from .security.quotas import QuotaEntity, Quotas, entity_of
@@ -106,6 +109,7 @@ class MetadataImage:
     quotas: Quotas = field(default_factory=dict)
     recovery: Recovery = field(default_factory=Recovery)
     deleted_topic_ids: bytes = field(default=b"", repr=False)  # the latest ones, joined, oldest first
+    remote_logs: Mapping[TopicIdPartition, RemoteLogRecord] = field(default_factory=dict, repr=False)
 
     @classmethod
     def empty(cls) -> MetadataImage:
@@ -159,6 +163,8 @@ class MetadataImage:
         for entity, limits in self.quotas.items():
             for key, limit in limits.items():
                 yield client_quota_record(entity, key, limit)
+        for remote_log in self.remote_logs.values():
+            yield MetadataRecord(remote_log=remote_log)
         if self.recovery.offset:  # after the settings, whose records would count as somebody setting them again
             yield self.recovery.to_record()
         if self.deleted_topic_ids:
@@ -179,6 +185,10 @@ class MetadataImage:
         if topic is None or not 0 <= partition < len(topic.partitions):
             return None
         return topic.partitions[partition]
+
+    def remote_log(self, partition: TopicIdPartition) -> RemoteLogRecord:
+        """Returns what the bucket has of a partition."""
+        return self.remote_logs.get(partition, NO_REMOTE_LOG)
 
     def partitions(self) -> Iterator[tuple[TopicImage, PartitionImage]]:
         """Yields every partition with its topic, in the order of the topics."""
@@ -275,6 +285,7 @@ class _Replay:
     scram_credentials: dict[ScramKey, ScramCredential] | None = None
     quotas: dict[QuotaEntity, Mapping[str, float]] | None = None
     deleted_topic_ids: bytearray = field(default_factory=bytearray)  # in addition to those of `image`
+    remote_logs: dict[TopicIdPartition, RemoteLogRecord] | None = None
 
     def __post_init__(self) -> None:
         self.partition_count = self.image.partition_count
@@ -320,6 +331,7 @@ class _Replay:
             quotas=image.quotas if self.quotas is None else self.quotas,
             recovery=self.recovery,
             deleted_topic_ids=deleted,
+            remote_logs=image.remote_logs if self.remote_logs is None else self.remote_logs,
         )
 
     def replay(self, record: MetadataRecord) -> None:
@@ -350,6 +362,10 @@ class _Replay:
             self._scram_credential(record.scram_credential)
         elif kind == "client_quota":
             self._quota(record.client_quota.quota)
+        elif kind == "remote_log":
+            own = RemoteLogRecord()
+            own.CopyFrom(record.remote_log)  # a part of a message would keep all of it in memory
+            self._own_remote_logs()[TopicIdPartition(topic_id_of(own.topic_id), own.partition)] = own
         elif kind == "recovery":
             self.recovery = Recovery.from_record(record.recovery)
         elif kind == "deleted_topics":
@@ -430,7 +446,10 @@ class _Replay:
         touched = self.partitions.pop(topic_id, None)
         topic = self.topics.pop(name)
         self.recovery = self.recovery.without(name)
-        self.partition_count -= len(topic.partitions if touched is None else touched)
+        count = len(topic.partitions if touched is None else touched)
+        self.partition_count -= count
+        for number in range(count) if self.image.remote_logs or self.remote_logs else ():
+            self._own_remote_logs().pop(TopicIdPartition(topic_id, number), None)
         if (CONFIG_RESOURCE_TOPIC, name) in (self.image.configs if self.configs is None else self.configs):
             self._own_configs().pop((CONFIG_RESOURCE_TOPIC, name))
 
@@ -471,6 +490,11 @@ class _Replay:
             self.topics = dict(self.image.topics)
         if self.topic_names is None:
             self.topic_names = dict(self.image.topic_names)
+
+    def _own_remote_logs(self) -> dict[TopicIdPartition, RemoteLogRecord]:
+        if self.remote_logs is None:
+            self.remote_logs = dict(self.image.remote_logs)
+        return self.remote_logs
 
     def _own_configs(self) -> dict[ConfigResourceKey, Mapping[str, str]]:
         if self.configs is None:

@@ -30,7 +30,6 @@ from .config_key import (
     boolean,
     choice,
     cleanup_policy,
-    fixed_key,
     number_key,
     printable,
     ratio,
@@ -46,6 +45,9 @@ THROTTLED_REPLICAS_LENGTH_MAX: Final = 300_000
 NO_DECOMPRESSED_LIMIT: Final = 2**31 - 9
 """Kafka's default of max.decompressed.message.bytes: the size of Java's largest array."""
 DEAD_LETTER_ENABLE: Final = "errors.deadletterqueue.group.enable"
+REMOTE_STORAGE_ENABLE: Final = "remote.storage.enable"
+SEGMENT_BYTES: Final = 2**30
+_AS_RETENTION: Final = -2
 _DEFAULT_REPLICATION_FACTOR_MAX: Final = 3
 
 _TOPIC_NAME: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
@@ -160,6 +162,24 @@ _DEFINITIONS: Final = (
         THROTTLED_REPLICAS_LENGTH_MAX,
     ),
     number_key(
+        "local.retention.bytes",
+        "long",
+        _AS_RETENTION,
+        _AS_RETENTION,
+        "log.local.retention.bytes",
+        "In a tiered topic, the size of a partition above which the disks drop segments that the bucket has. -2 means "
+        "the same as retention.bytes, and -1 no limit.",
+    ),
+    number_key(
+        "local.retention.ms",
+        "long",
+        _AS_RETENTION,
+        _AS_RETENTION,
+        "log.local.retention.ms",
+        "In a tiered topic, how long the disks keep records that the bucket has. -2 means the same as retention.ms, "
+        "and -1 no limit.",
+    ),
+    number_key(
         "max.compaction.lag.ms",
         "long",
         1,
@@ -238,6 +258,47 @@ _DEFINITIONS: Final = (
         "to consumers. Default: 2 if the replication factor is 3 or more, otherwise 1.",
     ),
     number_key(
+        "remote.copy.lag.bytes",
+        "long",
+        -1,
+        -1,
+        "log.remote.copy.lag.bytes",
+        "Ends the wait of remote.copy.lag.ms early, when this many bytes are waiting. -1 means the local retention.",
+    ),
+    number_key(
+        "remote.copy.lag.ms",
+        "long",
+        -1,
+        0,
+        "log.remote.copy.lag.ms",
+        "How long the records of a tiered topic wait before they count as uploaded. -1 means the local retention.",
+    ),
+    ConfigKey(
+        "remote.log.copy.disable",
+        "boolean",
+        boolean,
+        "false",
+        "Whether new records stay out of the bucket. A tiered topic keeps the history that it has there.",
+        "",
+    ),
+    ConfigKey(
+        "remote.log.delete.on.disable",
+        "boolean",
+        boolean,
+        "false",
+        "Whether remote.storage.enable may be turned off, which deletes the records that only the bucket has.",
+        "",
+    ),
+    ConfigKey(
+        REMOTE_STORAGE_ENABLE,
+        "boolean",
+        boolean,
+        "false",
+        "Whether the topic is tiered: its disks keep only the local retention, and older records are read from the "
+        "bucket. The brokers need remote.log.storage.url.",
+        "",
+    ),
+    number_key(
         "retention.bytes",
         "long",
         -1,
@@ -257,9 +318,10 @@ _DEFINITIONS: Final = (
         "segment.bytes",
         "int",
         14,
-        2**30,
+        SEGMENT_BYTES,
         "log.segment.bytes",
-        "The largest size of a segment file. Retention and compaction work on whole segments.",
+        "The largest size of a segment file. Retention and compaction work on whole segments. With the default, a "
+        "tiered topic has segments of 64 MiB.",
     ),
     number_key(
         "segment.index.bytes",
@@ -289,12 +351,7 @@ _DEFINITIONS: Final = (
     ),
 )
 
-_FIXED: Final = (
-    fixed_key("remote.storage.enable", "boolean", "false", "remote.storage.enable", "There is no tiered storage."),
-)
-"""Keys with one valid value, which `TopicConfig` therefore does not need."""
-
-TOPIC_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {key.name: key for key in (*_DEFINITIONS, *TUNING_KEYS, *_FIXED)}
+TOPIC_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {key.name: key for key in (*_DEFINITIONS, *TUNING_KEYS)}
 
 CLUSTER_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
     **{
@@ -360,6 +417,8 @@ THROTTLE_KEYS: Final = frozenset(
 )
 """Keys that controllers did not know before decision version 5."""
 
+TIERING_KEYS: Final = frozenset(name for name in TOPIC_CONFIG_KEYS if name.startswith(("local.", "remote.")))
+
 CLUSTER_ONLY_KEYS: Final = frozenset(
     {"num.partitions", "default.replication.factor", "min.insync.replicas", "unclean.leader.election.enable"}
 )
@@ -382,6 +441,8 @@ class TopicConfig:
     index_interval_bytes: int
     klamm_copy_of: str  # not empty in a read-only copy
     leader_replication_throttled_replicas: str
+    local_retention_bytes: int
+    local_retention_ms: int
     max_compaction_lag_ms: int
     max_decompressed_message_bytes: int
     max_message_bytes: int
@@ -391,6 +452,11 @@ class TopicConfig:
     min_cleanable_dirty_ratio: float
     min_compaction_lag_ms: int
     min_insync_replicas: int | None  # None: not set anywhere; see effective_min_insync_replicas
+    remote_copy_lag_bytes: int
+    remote_copy_lag_ms: int
+    remote_log_copy_disable: bool
+    remote_log_delete_on_disable: bool
+    remote_storage_enable: bool
     retention_bytes: int
     retention_ms: int
     segment_bytes: int
@@ -419,6 +485,23 @@ class TopicConfig:
         A stored value that cannot be read (checked before it was stored) counts as absent.
         """
         return _resolve(tuple((overrides or {}).items()), tuple((cluster_defaults or {}).items()))
+
+    @property
+    def tiered(self) -> bool:
+        """True if its history is in the bucket. A copy keeps everything on disk until it is promoted."""
+        return self.remote_storage_enable and not self.klamm_copy_of
+
+    @property
+    def kept_on_disk_ms(self) -> int:
+        """The local retention of a tiered topic, otherwise retention.ms."""
+        is_set = self.remote_storage_enable and self.local_retention_ms != _AS_RETENTION
+        return self.local_retention_ms if is_set else self.retention_ms
+
+    @property
+    def kept_on_disk_bytes(self) -> int:
+        """The local retention of a tiered topic, otherwise retention.bytes."""
+        is_set = self.remote_storage_enable and self.local_retention_bytes != _AS_RETENTION
+        return self.local_retention_bytes if is_set else self.retention_bytes
 
     @property
     def batch_bytes_max(self) -> int:
@@ -505,7 +588,7 @@ def validate_key(keys: Mapping[str, ConfigKey], scope: str, key: str, value: str
 def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     """The message for an unknown key, which suggests the most similar known one."""
     shown = key if len(key) <= 80 else key[:80] + "..."
-    names = sorted(set(known) - WITHOUT_EFFECT.keys() - {key.name for key in _FIXED})
+    names = sorted(set(known) - WITHOUT_EFFECT.keys())
     near = get_close_matches(shown, names, n=1, cutoff=0.6)
     help_text = f"did you mean {near[0]}?" if near else f"known keys are {', '.join(names)}"
     return f"Unknown {scope} configuration {shown!r}: {help_text}"

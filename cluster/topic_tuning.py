@@ -1,4 +1,4 @@
-"""Kafka's settings of topics that have no effect in Klamm, because they only tune, or belong to what Klamm lacks.
+"""Kafka's settings of topics that have no effect in Klamm, because they only tune.
 
 They are checked and stored as in Kafka, so that tools which keep topics as code find what they have set.
 """
@@ -11,19 +11,12 @@ from typing import Final
 from .config_key import LONG_MAX, ConfigKey, ConfigValue, boolean, integer
 
 _LEVELS: Final = "a leader that compresses batches uses the codec's default level"
-_LOCAL: Final = "Klamm has no tiered storage"
 # Name, type, parser, default, the broker's name for it, and why it has no effect.
 _KEYS: Final[tuple[tuple[str, str, Callable[[str], ConfigValue], str, str, str], ...]] = (
     ("compression.gzip.level", "int", integer(-1, 9), "-1", "compression.gzip.level", _LEVELS),
     ("compression.lz4.level", "int", integer(1, 17), "9", "compression.lz4.level", _LEVELS),
     ("compression.zstd.level", "int", integer(-131_072, 22), "3", "compression.zstd.level", _LEVELS),
-    ("local.retention.bytes", "long", integer(-2, LONG_MAX), "-2", "log.local.retention.bytes", _LOCAL),
-    ("local.retention.ms", "long", integer(-2, LONG_MAX), "-2", "log.local.retention.ms", _LOCAL),
     ("preallocate", "boolean", boolean, "false", "log.preallocate", "segment files grow as they are written"),
-    ("remote.copy.lag.bytes", "long", integer(-1, LONG_MAX), "-1", "log.remote.copy.lag.bytes", _LOCAL),
-    ("remote.copy.lag.ms", "long", integer(-1, LONG_MAX), "0", "log.remote.copy.lag.ms", _LOCAL),
-    ("remote.log.copy.disable", "boolean", boolean, "false", "remote.log.copy.disable", _LOCAL),
-    ("remote.log.delete.on.disable", "boolean", boolean, "false", "remote.log.delete.on.disable", _LOCAL),
     ("segment.jitter.ms", "long", integer(0, LONG_MAX), "0", "log.roll.jitter.ms", "segments roll after segment.ms"),
 )
 

@@ -42,7 +42,7 @@ def topic_settings(entries: Iterable[ConfigEntry]) -> TopicSettings:
 
 
 def _has_no_effect(entry: ConfigEntry) -> bool:
-    return entry.documentation.startswith("It has no effect") or entry.name == "remote.storage.enable"
+    return entry.documentation.startswith("It has no effect")
 
 
 def input_text(entry: ConfigEntry) -> str:

@@ -20,7 +20,7 @@ from klamm.cluster.settings.kafka_properties import TRANSLATED
 from klamm.cluster.settings.node_config import REQUIRED, Address, NodeConfigKey
 from klamm.cluster.settings.setting import keys_of
 from klamm.cluster.settings.unsupported import Ignored, Refused, unsupported, unsupported_for_groups
-from klamm.cluster.topic_config import _FIXED, CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, THROTTLE_KEYS, TOPIC_CONFIG_KEYS
+from klamm.cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, THROTTLE_KEYS, TOPIC_CONFIG_KEYS
 from klamm.cluster.topic_tuning import WITHOUT_EFFECT
 from klamm.controller.config import CONTROLLER_DEFINITION
 
@@ -97,7 +97,7 @@ def topics() -> str:
     """The settings of topics, with the names under which brokers and the cluster have defaults for them."""
     rows = ["| topic setting | broker setting | default | description |", "| --- | --- | --- | --- |"]
     for key in TOPIC_CONFIG_KEYS.values():
-        if key not in _FIXED and key.name not in WITHOUT_EFFECT:
+        if key.name not in WITHOUT_EFFECT:
             value = None if key.default is None else key.parse(key.default)
             star = " *" if key.broker_synonym in CLUSTER_ONLY_KEYS else ""
             default = _default(key.name, value)
@@ -126,7 +126,6 @@ def kafka_topics() -> str:
     fates: dict[str, Fate] = {
         **dict.fromkeys(TOPIC_CONFIG_KEYS),
         **{name: Ignored(reason) for name, reason in WITHOUT_EFFECT.items()},
-        **{key.name: Refused("Klamm has no tiered storage; remove it", str(key.default)) for key in _FIXED},
         "internal.segment.bytes": Refused("it is for Kafka's own tests; use segment.bytes"),
     }
     return _fates({name: fates[name] for name in KAFKA_TOPIC_SETTINGS})

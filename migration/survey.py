@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from ..cluster.topic_config import THROTTLE_KEYS, TOPIC_CONFIG_KEYS, validate
+from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.copies import COPY_OF, RESTORE_PREFIX
 from ..proto.delays import BINDING, SUFFIXES
@@ -20,7 +20,7 @@ from .target import FOR_DELAYS, Target, TargetTopic
 SCHEMAS_TOPIC: Final = "_schemas"
 """It is never copied. Schemas move from registry to registry."""
 _NOT_COPIED: Final = frozenset(
-    {"min.insync.replicas", "remote.storage.enable", COPY_OF, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
+    {"min.insync.replicas", *TIERING_KEYS, COPY_OF, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
 )
 """These belong to the source's brokers, and not to its records."""
 

@@ -12,64 +12,65 @@ from google.protobuf.internal import builder as _builder
 _sym_db = _symbol_database.Default()
 
 
+from klamm.proto import bucket_pb2 as klamm_dot_proto_dot_bucket__pb2
 from klamm.proto import security_pb2 as klamm_dot_proto_dot_security__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1aklamm/proto/metadata.proto\x12\x08klamm.v1\x1a\x1aklamm/proto/security.proto\"4\n\x08\x45ndpoint\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\x05\"\xa8\x02\n\x14RegisterBrokerRecord\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x14\n\x0c\x62roker_epoch\x18\x03 \x01(\x03\x12%\n\tendpoints\x18\x04 \x03(\x0b\x32\x12.klamm.v1.Endpoint\x12\x0c\n\x04rack\x18\x05 \x01(\t\x12\x0e\n\x06\x66\x65nced\x18\x06 \x01(\x08\x12\x1e\n\x16in_controlled_shutdown\x18\x07 \x01(\x08\x12\x12\n\nlog_dir_id\x18\x08 \x01(\x0c\x12\x18\n\x10metadata_version\x18\n \x01(\x05\x12\x16\n\x0ein_maintenance\x18\x0b \x01(\x08\x12\x16\n\tworker_of\x18\x0c \x01(\x05H\x00\x88\x01\x01\x42\x0c\n\n_worker_of\"y\n\x1e\x42rokerRegistrationChangeRecord\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x0e\n\x06\x66\x65nced\x18\x03 \x01(\x08\x12\x1e\n\x16in_controlled_shutdown\x18\x04 \x01(\x08\"A\n\x16UnregisterBrokerRecord\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"-\n\x0bTopicRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\"\xbc\x03\n\x0fPartitionRecord\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x10\n\x08replicas\x18\x03 \x03(\x05\x12\x0b\n\x03isr\x18\x04 \x03(\x05\x12\x17\n\x0f\x61\x64\x64ing_replicas\x18\x05 \x03(\x05\x12\x19\n\x11removing_replicas\x18\x06 \x03(\x05\x12\x0e\n\x06leader\x18\x07 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x08 \x01(\x05\x12\x17\n\x0fpartition_epoch\x18\t \x01(\x05\x12<\n\x15leader_recovery_state\x18\n \x01(\x0e\x32\x1d.klamm.v1.LeaderRecoveryState\x12 \n\x18\x65ligible_leader_replicas\x18\x0b \x03(\x05\x12\x17\n\x0ftarget_replicas\x18\x0c \x03(\x05\x12\x19\n\x11last_known_leader\x18\r \x01(\x05\x12\x16\n\x0e\x65mpty_replicas\x18\x0e \x03(\x05\x12\x1a\n\x12\x66irst_leader_epoch\x18\x0f \x01(\x05\x12*\n\telections\x18( \x01(\x0b\x32\x17.klamm.v1.ElectionState\"\xc1\x02\n\rElectionState\x12\x16\n\x0elast_known_elr\x18\x01 \x03(\x05\x12\x1d\n\x15\x65ligible_since_offset\x18\x02 \x01(\x03\x12 \n\x18uncommitted_leader_epoch\x18\x03 \x01(\x05\x12\x0f\n\x07\x64\x65posed\x18\x04 \x01(\x08\x12\x13\n\x0bunconfirmed\x18\x05 \x01(\x08\x12\x1c\n\x14unclean_leader_epoch\x18\x06 \x01(\x05\x12\x1b\n\x13uncompared_replicas\x18\x07 \x03(\x05\x12\x1c\n\x14\x63onflicting_replicas\x18\x08 \x03(\x05\x12\"\n\x15\x63omplete_leader_epoch\x18\t \x01(\x05H\x00\x88\x01\x01\x12\x1a\n\x12lossy_leader_epoch\x18\n \x01(\x05\x42\x18\n\x16_complete_leader_epoch\"%\n\x11RemoveTopicRecord\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\"\x85\x01\n\x0c\x43onfigRecord\x12\x33\n\rresource_type\x18\x01 \x01(\x0e\x32\x1c.klamm.v1.ConfigResourceType\x12\x15\n\rresource_name\x18\x02 \x01(\t\x12\x0b\n\x03key\x18\x03 \x01(\t\x12\x12\n\x05value\x18\x04 \x01(\tH\x00\x88\x01\x01\x42\x08\n\x06_value\"V\n\x11ProducerIdsRecord\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x18\n\x10next_producer_id\x18\x03 \x01(\x03\"I\n\x16\x43ontrollerChangeRecord\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12\x18\n\x10\x63ontroller_epoch\x18\x02 \x01(\x03\"i\n\rClusterRecord\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x1a\n\x12\x66irst_leader_epoch\x18\x02 \x01(\x05\x12\x0e\n\x06secret\x18\x03 \x01(\x0c\x12\x18\n\x10metadata_version\x18\x04 \x01(\x05\"X\n\x18\x41\x63\x63\x65ssControlEntryRecord\x12+\n\x05\x65ntry\x18\x01 \x01(\x0b\x32\x1c.klamm.v1.AccessControlEntry\x12\x0f\n\x07removed\x18\x02 \x01(\x08\"W\n\x15ScramCredentialRecord\x12-\n\ncredential\x18\x01 \x01(\x0b\x32\x19.klamm.v1.ScramCredential\x12\x0f\n\x07removed\x18\x02 \x01(\x08\"9\n\x11\x43lientQuotaRecord\x12$\n\x05quota\x18\x01 \x01(\x0b\x32\x15.klamm.v1.ClientQuota\"M\n\x0eRecoveryRecord\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x14\n\x0cunset_topics\x18\x02 \x03(\t\x12\x15\n\rclosed_access\x18\x03 \x01(\x08\"(\n\x13\x44\x65letedTopicsRecord\x12\x11\n\ttopic_ids\x18\x01 \x01(\x0c\"\xd8\x06\n\x0eMetadataRecord\x12\x39\n\x0fregister_broker\x18\x01 \x01(\x0b\x32\x1e.klamm.v1.RegisterBrokerRecordH\x00\x12N\n\x1a\x62roker_registration_change\x18\x02 \x01(\x0b\x32(.klamm.v1.BrokerRegistrationChangeRecordH\x00\x12=\n\x11unregister_broker\x18\x03 \x01(\x0b\x32 .klamm.v1.UnregisterBrokerRecordH\x00\x12&\n\x05topic\x18\x04 \x01(\x0b\x32\x15.klamm.v1.TopicRecordH\x00\x12.\n\tpartition\x18\x05 \x01(\x0b\x32\x19.klamm.v1.PartitionRecordH\x00\x12\x33\n\x0cremove_topic\x18\x06 \x01(\x0b\x32\x1b.klamm.v1.RemoveTopicRecordH\x00\x12(\n\x06\x63onfig\x18\x07 \x01(\x0b\x32\x16.klamm.v1.ConfigRecordH\x00\x12\x33\n\x0cproducer_ids\x18\x08 \x01(\x0b\x32\x1b.klamm.v1.ProducerIdsRecordH\x00\x12=\n\x11\x63ontroller_change\x18\t \x01(\x0b\x32 .klamm.v1.ControllerChangeRecordH\x00\x12*\n\x07\x63luster\x18\n \x01(\x0b\x32\x17.klamm.v1.ClusterRecordH\x00\x12\x42\n\x14\x61\x63\x63\x65ss_control_entry\x18\x0b \x01(\x0b\x32\".klamm.v1.AccessControlEntryRecordH\x00\x12;\n\x10scram_credential\x18\x0c \x01(\x0b\x32\x1f.klamm.v1.ScramCredentialRecordH\x00\x12\x33\n\x0c\x63lient_quota\x18\r \x01(\x0b\x32\x1b.klamm.v1.ClientQuotaRecordH\x00\x12,\n\x08recovery\x18Z \x01(\x0b\x32\x18.klamm.v1.RecoveryRecordH\x00\x12\x37\n\x0e\x64\x65leted_topics\x18[ \x01(\x0b\x32\x1d.klamm.v1.DeletedTopicsRecordH\x00\x42\x08\n\x06record\"\xba\x01\n\rMetadataBatch\x12\x13\n\x0b\x62\x61se_offset\x18\x01 \x01(\x03\x12\x13\n\x0bis_snapshot\x18\x02 \x01(\x08\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12)\n\x07records\x18\x04 \x03(\x0b\x32\x18.klamm.v1.MetadataRecord\x12\x18\n\x10last_of_snapshot\x18\x05 \x01(\x08\x12\x13\n\x0bmid_command\x18\x06 \x01(\x08\x12\x11\n\ttenure_id\x18Z \x01(\x06\"U\n\x10\x43ontrollerTenure\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12\x18\n\x10\x63ontroller_epoch\x18\x02 \x01(\x03\x12\x11\n\ttenure_id\x18\x03 \x01(\x06\"\x98\x01\n\x10MetadataPosition\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x18\n\x10\x63ontroller_epoch\x18\x03 \x01(\x03\x12\x11\n\ttenure_id\x18\x04 \x01(\x06\x12\x17\n\x0fsettings_offset\x18\x05 \x01(\x03\x12\x16\n\x0elogs_are_ahead\x18\x06 \x01(\x08\":\n\x12RememberedResponse\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x10\n\x08response\x18\x02 \x01(\x0c\"\xf1\x01\n\x12\x43ontrollerSnapshot\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\x05\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12)\n\x07records\x18\x03 \x03(\x0b\x32\x18.klamm.v1.MetadataRecord\x12/\n\tresponses\x18\x04 \x03(\x0b\x32\x1c.klamm.v1.RememberedResponse\x12\x14\n\x0clast_time_ms\x18\x05 \x01(\x03\x12\x18\n\x10\x64\x65\x63ision_version\x18\x06 \x01(\x05\x12+\n\x07tenures\x18Z \x03(\x0b\x32\x1a.klamm.v1.ControllerTenure*4\n\x13LeaderRecoveryState\x12\r\n\tRECOVERED\x10\x00\x12\x0e\n\nRECOVERING\x10\x01*\xe5\x01\n\x12\x43onfigResourceType\x12\x1b\n\x17\x43ONFIG_RESOURCE_UNKNOWN\x10\x00\x12\x19\n\x15\x43ONFIG_RESOURCE_TOPIC\x10\x02\x12\x1a\n\x16\x43ONFIG_RESOURCE_BROKER\x10\x04\x12!\n\x1d\x43ONFIG_RESOURCE_BROKER_LOGGER\x10\x08\x12\"\n\x1e\x43ONFIG_RESOURCE_CLIENT_METRICS\x10\x10\x12\x19\n\x15\x43ONFIG_RESOURCE_GROUP\x10 \x12\x19\n\x14\x43ONFIG_RESOURCE_FILE\x10\xe8\x07\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1aklamm/proto/metadata.proto\x12\x08klamm.v1\x1a\x18klamm/proto/bucket.proto\x1a\x1aklamm/proto/security.proto\"4\n\x08\x45ndpoint\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\x05\"\xa8\x02\n\x14RegisterBrokerRecord\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x14\n\x0c\x62roker_epoch\x18\x03 \x01(\x03\x12%\n\tendpoints\x18\x04 \x03(\x0b\x32\x12.klamm.v1.Endpoint\x12\x0c\n\x04rack\x18\x05 \x01(\t\x12\x0e\n\x06\x66\x65nced\x18\x06 \x01(\x08\x12\x1e\n\x16in_controlled_shutdown\x18\x07 \x01(\x08\x12\x12\n\nlog_dir_id\x18\x08 \x01(\x0c\x12\x18\n\x10metadata_version\x18\n \x01(\x05\x12\x16\n\x0ein_maintenance\x18\x0b \x01(\x08\x12\x16\n\tworker_of\x18\x0c \x01(\x05H\x00\x88\x01\x01\x42\x0c\n\n_worker_of\"y\n\x1e\x42rokerRegistrationChangeRecord\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x0e\n\x06\x66\x65nced\x18\x03 \x01(\x08\x12\x1e\n\x16in_controlled_shutdown\x18\x04 \x01(\x08\"A\n\x16UnregisterBrokerRecord\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"-\n\x0bTopicRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\"\xbc\x03\n\x0fPartitionRecord\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x10\n\x08replicas\x18\x03 \x03(\x05\x12\x0b\n\x03isr\x18\x04 \x03(\x05\x12\x17\n\x0f\x61\x64\x64ing_replicas\x18\x05 \x03(\x05\x12\x19\n\x11removing_replicas\x18\x06 \x03(\x05\x12\x0e\n\x06leader\x18\x07 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x08 \x01(\x05\x12\x17\n\x0fpartition_epoch\x18\t \x01(\x05\x12<\n\x15leader_recovery_state\x18\n \x01(\x0e\x32\x1d.klamm.v1.LeaderRecoveryState\x12 \n\x18\x65ligible_leader_replicas\x18\x0b \x03(\x05\x12\x17\n\x0ftarget_replicas\x18\x0c \x03(\x05\x12\x19\n\x11last_known_leader\x18\r \x01(\x05\x12\x16\n\x0e\x65mpty_replicas\x18\x0e \x03(\x05\x12\x1a\n\x12\x66irst_leader_epoch\x18\x0f \x01(\x05\x12*\n\telections\x18( \x01(\x0b\x32\x17.klamm.v1.ElectionState\"\xc1\x02\n\rElectionState\x12\x16\n\x0elast_known_elr\x18\x01 \x03(\x05\x12\x1d\n\x15\x65ligible_since_offset\x18\x02 \x01(\x03\x12 \n\x18uncommitted_leader_epoch\x18\x03 \x01(\x05\x12\x0f\n\x07\x64\x65posed\x18\x04 \x01(\x08\x12\x13\n\x0bunconfirmed\x18\x05 \x01(\x08\x12\x1c\n\x14unclean_leader_epoch\x18\x06 \x01(\x05\x12\x1b\n\x13uncompared_replicas\x18\x07 \x03(\x05\x12\x1c\n\x14\x63onflicting_replicas\x18\x08 \x03(\x05\x12\"\n\x15\x63omplete_leader_epoch\x18\t \x01(\x05H\x00\x88\x01\x01\x12\x1a\n\x12lossy_leader_epoch\x18\n \x01(\x05\x42\x18\n\x16_complete_leader_epoch\"%\n\x11RemoveTopicRecord\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\"\x85\x01\n\x0c\x43onfigRecord\x12\x33\n\rresource_type\x18\x01 \x01(\x0e\x32\x1c.klamm.v1.ConfigResourceType\x12\x15\n\rresource_name\x18\x02 \x01(\t\x12\x0b\n\x03key\x18\x03 \x01(\t\x12\x12\n\x05value\x18\x04 \x01(\tH\x00\x88\x01\x01\x42\x08\n\x06_value\"V\n\x11ProducerIdsRecord\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x18\n\x10next_producer_id\x18\x03 \x01(\x03\"I\n\x16\x43ontrollerChangeRecord\x12\x15\n\rcontroller_id\x18\x01 \x01(\x05\x12\x18\n\x10\x63ontroller_epoch\x18\x02 \x01(\x03\"i\n\rClusterRecord\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x1a\n\x12\x66irst_leader_epoch\x18\x02 \x01(\x05\x12\x0e\n\x06secret\x18\x03 \x01(\x0c\x12\x18\n\x10metadata_version\x18\x04 \x01(\x05\"X\n\x18\x41\x63\x63\x65ssControlEntryRecord\x12+\n\x05\x65ntry\x18\x01 \x01(\x0b\x32\x1c.klamm.v1.AccessControlEntry\x12\x0f\n\x07removed\x18\x02 \x01(\x08\"W\n\x15ScramCredentialRecord\x12-\n\ncredential\x18\x01 \x01(\x0b\x32\x19.klamm.v1.ScramCredential\x12\x0f\n\x07removed\x18\x02 \x01(\x08\"9\n\x11\x43lientQuotaRecord\x12$\n\x05quota\x18\x01 \x01(\x0b\x32\x15.klamm.v1.ClientQuota\"M\n\x0eRecoveryRecord\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x14\n\x0cunset_topics\x18\x02 \x03(\t\x12\x15\n\rclosed_access\x18\x03 \x01(\x08\"(\n\x13\x44\x65letedTopicsRecord\x12\x11\n\ttopic_ids\x18\x01 \x01(\x0c\"\x89\x07\n\x0eMetadataRecord\x12\x39\n\x0fregister_broker\x18\x01 \x01(\x0b\x32\x1e.klamm.v1.RegisterBrokerRecordH\x00\x12N\n\x1a\x62roker_registration_change\x18\x02 \x01(\x0b\x32(.klamm.v1.BrokerRegistrationChangeRecordH\x00\x12=\n\x11unregister_broker\x18\x03 \x01(\x0b\x32 .klamm.v1.UnregisterBrokerRecordH\x00\x12&\n\x05topic\x18\x04 \x01(\x0b\x32\x15.klamm.v1.TopicRecordH\x00\x12.\n\tpartition\x18\x05 \x01(\x0b\x32\x19.klamm.v1.PartitionRecordH\x00\x12\x33\n\x0cremove_topic\x18\x06 \x01(\x0b\x32\x1b.klamm.v1.RemoveTopicRecordH\x00\x12(\n\x06\x63onfig\x18\x07 \x01(\x0b\x32\x16.klamm.v1.ConfigRecordH\x00\x12\x33\n\x0cproducer_ids\x18\x08 \x01(\x0b\x32\x1b.klamm.v1.ProducerIdsRecordH\x00\x12=\n\x11\x63ontroller_change\x18\t \x01(\x0b\x32 .klamm.v1.ControllerChangeRecordH\x00\x12*\n\x07\x63luster\x18\n \x01(\x0b\x32\x17.klamm.v1.ClusterRecordH\x00\x12\x42\n\x14\x61\x63\x63\x65ss_control_entry\x18\x0b \x01(\x0b\x32\".klamm.v1.AccessControlEntryRecordH\x00\x12;\n\x10scram_credential\x18\x0c \x01(\x0b\x32\x1f.klamm.v1.ScramCredentialRecordH\x00\x12\x33\n\x0c\x63lient_quota\x18\r \x01(\x0b\x32\x1b.klamm.v1.ClientQuotaRecordH\x00\x12/\n\nremote_log\x18\x0e \x01(\x0b\x32\x19.klamm.v1.RemoteLogRecordH\x00\x12,\n\x08recovery\x18Z \x01(\x0b\x32\x18.klamm.v1.RecoveryRecordH\x00\x12\x37\n\x0e\x64\x65leted_topics\x18[ \x01(\x0b\x32\x1d.klamm.v1.DeletedTopicsRecordH\x00\x42\x08\n\x06record\"\xba\x01\n\rMetadataBatch\x12\x13\n\x0b\x62\x61se_offset\x18\x01 \x01(\x03\x12\x13\n\x0bis_snapshot\x18\x02 \x01(\x08\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12)\n\x07records\x18\x04 \x03(\x0b\x32\x18.klamm.v1.MetadataRecord\x12\x18\n\x10last_of_snapshot\x18\x05 \x01(\x08\x12\x13\n\x0bmid_command\x18\x06 \x01(\x08\x12\x11\n\ttenure_id\x18Z \x01(\x06\"U\n\x10\x43ontrollerTenure\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12\x18\n\x10\x63ontroller_epoch\x18\x02 \x01(\x03\x12\x11\n\ttenure_id\x18\x03 \x01(\x06\"\x98\x01\n\x10MetadataPosition\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x18\n\x10\x63ontroller_epoch\x18\x03 \x01(\x03\x12\x11\n\ttenure_id\x18\x04 \x01(\x06\x12\x17\n\x0fsettings_offset\x18\x05 \x01(\x03\x12\x16\n\x0elogs_are_ahead\x18\x06 \x01(\x08\":\n\x12RememberedResponse\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x10\n\x08response\x18\x02 \x01(\x0c\"\xf1\x01\n\x12\x43ontrollerSnapshot\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\x05\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12)\n\x07records\x18\x03 \x03(\x0b\x32\x18.klamm.v1.MetadataRecord\x12/\n\tresponses\x18\x04 \x03(\x0b\x32\x1c.klamm.v1.RememberedResponse\x12\x14\n\x0clast_time_ms\x18\x05 \x01(\x03\x12\x18\n\x10\x64\x65\x63ision_version\x18\x06 \x01(\x05\x12+\n\x07tenures\x18Z \x03(\x0b\x32\x1a.klamm.v1.ControllerTenure*4\n\x13LeaderRecoveryState\x12\r\n\tRECOVERED\x10\x00\x12\x0e\n\nRECOVERING\x10\x01*\xe5\x01\n\x12\x43onfigResourceType\x12\x1b\n\x17\x43ONFIG_RESOURCE_UNKNOWN\x10\x00\x12\x19\n\x15\x43ONFIG_RESOURCE_TOPIC\x10\x02\x12\x1a\n\x16\x43ONFIG_RESOURCE_BROKER\x10\x04\x12!\n\x1d\x43ONFIG_RESOURCE_BROKER_LOGGER\x10\x08\x12\"\n\x1e\x43ONFIG_RESOURCE_CLIENT_METRICS\x10\x10\x12\x19\n\x15\x43ONFIG_RESOURCE_GROUP\x10 \x12\x19\n\x14\x43ONFIG_RESOURCE_FILE\x10\xe8\x07\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'klamm.proto.metadata_pb2', _globals)
 if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._options = None
-  _globals['_LEADERRECOVERYSTATE']._serialized_start=3827
-  _globals['_LEADERRECOVERYSTATE']._serialized_end=3879
-  _globals['_CONFIGRESOURCETYPE']._serialized_start=3882
-  _globals['_CONFIGRESOURCETYPE']._serialized_end=4111
-  _globals['_ENDPOINT']._serialized_start=68
-  _globals['_ENDPOINT']._serialized_end=120
-  _globals['_REGISTERBROKERRECORD']._serialized_start=123
-  _globals['_REGISTERBROKERRECORD']._serialized_end=419
-  _globals['_BROKERREGISTRATIONCHANGERECORD']._serialized_start=421
-  _globals['_BROKERREGISTRATIONCHANGERECORD']._serialized_end=542
-  _globals['_UNREGISTERBROKERRECORD']._serialized_start=544
-  _globals['_UNREGISTERBROKERRECORD']._serialized_end=609
-  _globals['_TOPICRECORD']._serialized_start=611
-  _globals['_TOPICRECORD']._serialized_end=656
-  _globals['_PARTITIONRECORD']._serialized_start=659
-  _globals['_PARTITIONRECORD']._serialized_end=1103
-  _globals['_ELECTIONSTATE']._serialized_start=1106
-  _globals['_ELECTIONSTATE']._serialized_end=1427
-  _globals['_REMOVETOPICRECORD']._serialized_start=1429
-  _globals['_REMOVETOPICRECORD']._serialized_end=1466
-  _globals['_CONFIGRECORD']._serialized_start=1469
-  _globals['_CONFIGRECORD']._serialized_end=1602
-  _globals['_PRODUCERIDSRECORD']._serialized_start=1604
-  _globals['_PRODUCERIDSRECORD']._serialized_end=1690
-  _globals['_CONTROLLERCHANGERECORD']._serialized_start=1692
-  _globals['_CONTROLLERCHANGERECORD']._serialized_end=1765
-  _globals['_CLUSTERRECORD']._serialized_start=1767
-  _globals['_CLUSTERRECORD']._serialized_end=1872
-  _globals['_ACCESSCONTROLENTRYRECORD']._serialized_start=1874
-  _globals['_ACCESSCONTROLENTRYRECORD']._serialized_end=1962
-  _globals['_SCRAMCREDENTIALRECORD']._serialized_start=1964
-  _globals['_SCRAMCREDENTIALRECORD']._serialized_end=2051
-  _globals['_CLIENTQUOTARECORD']._serialized_start=2053
-  _globals['_CLIENTQUOTARECORD']._serialized_end=2110
-  _globals['_RECOVERYRECORD']._serialized_start=2112
-  _globals['_RECOVERYRECORD']._serialized_end=2189
-  _globals['_DELETEDTOPICSRECORD']._serialized_start=2191
-  _globals['_DELETEDTOPICSRECORD']._serialized_end=2231
-  _globals['_METADATARECORD']._serialized_start=2234
-  _globals['_METADATARECORD']._serialized_end=3090
-  _globals['_METADATABATCH']._serialized_start=3093
-  _globals['_METADATABATCH']._serialized_end=3279
-  _globals['_CONTROLLERTENURE']._serialized_start=3281
-  _globals['_CONTROLLERTENURE']._serialized_end=3366
-  _globals['_METADATAPOSITION']._serialized_start=3369
-  _globals['_METADATAPOSITION']._serialized_end=3521
-  _globals['_REMEMBEREDRESPONSE']._serialized_start=3523
-  _globals['_REMEMBEREDRESPONSE']._serialized_end=3581
-  _globals['_CONTROLLERSNAPSHOT']._serialized_start=3584
-  _globals['_CONTROLLERSNAPSHOT']._serialized_end=3825
+  _globals['_LEADERRECOVERYSTATE']._serialized_start=3902
+  _globals['_LEADERRECOVERYSTATE']._serialized_end=3954
+  _globals['_CONFIGRESOURCETYPE']._serialized_start=3957
+  _globals['_CONFIGRESOURCETYPE']._serialized_end=4186
+  _globals['_ENDPOINT']._serialized_start=94
+  _globals['_ENDPOINT']._serialized_end=146
+  _globals['_REGISTERBROKERRECORD']._serialized_start=149
+  _globals['_REGISTERBROKERRECORD']._serialized_end=445
+  _globals['_BROKERREGISTRATIONCHANGERECORD']._serialized_start=447
+  _globals['_BROKERREGISTRATIONCHANGERECORD']._serialized_end=568
+  _globals['_UNREGISTERBROKERRECORD']._serialized_start=570
+  _globals['_UNREGISTERBROKERRECORD']._serialized_end=635
+  _globals['_TOPICRECORD']._serialized_start=637
+  _globals['_TOPICRECORD']._serialized_end=682
+  _globals['_PARTITIONRECORD']._serialized_start=685
+  _globals['_PARTITIONRECORD']._serialized_end=1129
+  _globals['_ELECTIONSTATE']._serialized_start=1132
+  _globals['_ELECTIONSTATE']._serialized_end=1453
+  _globals['_REMOVETOPICRECORD']._serialized_start=1455
+  _globals['_REMOVETOPICRECORD']._serialized_end=1492
+  _globals['_CONFIGRECORD']._serialized_start=1495
+  _globals['_CONFIGRECORD']._serialized_end=1628
+  _globals['_PRODUCERIDSRECORD']._serialized_start=1630
+  _globals['_PRODUCERIDSRECORD']._serialized_end=1716
+  _globals['_CONTROLLERCHANGERECORD']._serialized_start=1718
+  _globals['_CONTROLLERCHANGERECORD']._serialized_end=1791
+  _globals['_CLUSTERRECORD']._serialized_start=1793
+  _globals['_CLUSTERRECORD']._serialized_end=1898
+  _globals['_ACCESSCONTROLENTRYRECORD']._serialized_start=1900
+  _globals['_ACCESSCONTROLENTRYRECORD']._serialized_end=1988
+  _globals['_SCRAMCREDENTIALRECORD']._serialized_start=1990
+  _globals['_SCRAMCREDENTIALRECORD']._serialized_end=2077
+  _globals['_CLIENTQUOTARECORD']._serialized_start=2079
+  _globals['_CLIENTQUOTARECORD']._serialized_end=2136
+  _globals['_RECOVERYRECORD']._serialized_start=2138
+  _globals['_RECOVERYRECORD']._serialized_end=2215
+  _globals['_DELETEDTOPICSRECORD']._serialized_start=2217
+  _globals['_DELETEDTOPICSRECORD']._serialized_end=2257
+  _globals['_METADATARECORD']._serialized_start=2260
+  _globals['_METADATARECORD']._serialized_end=3165
+  _globals['_METADATABATCH']._serialized_start=3168
+  _globals['_METADATABATCH']._serialized_end=3354
+  _globals['_CONTROLLERTENURE']._serialized_start=3356
+  _globals['_CONTROLLERTENURE']._serialized_end=3441
+  _globals['_METADATAPOSITION']._serialized_start=3444
+  _globals['_METADATAPOSITION']._serialized_end=3596
+  _globals['_REMEMBEREDRESPONSE']._serialized_start=3598
+  _globals['_REMEMBEREDRESPONSE']._serialized_end=3656
+  _globals['_CONTROLLERSNAPSHOT']._serialized_start=3659
+  _globals['_CONTROLLERSNAPSHOT']._serialized_end=3900
 # @@protoc_insertion_point(module_scope)

@@ -12,6 +12,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from klamm.proto import bucket_pb2 as _bucket_pb2
 from klamm.proto import security_pb2 as _security_pb2
 import builtins as _builtins
 import sys
@@ -663,6 +664,7 @@ class MetadataRecord(_message.Message):
     ACCESS_CONTROL_ENTRY_FIELD_NUMBER: _builtins.int
     SCRAM_CREDENTIAL_FIELD_NUMBER: _builtins.int
     CLIENT_QUOTA_FIELD_NUMBER: _builtins.int
+    REMOTE_LOG_FIELD_NUMBER: _builtins.int
     RECOVERY_FIELD_NUMBER: _builtins.int
     DELETED_TOPICS_FIELD_NUMBER: _builtins.int
     @_builtins.property
@@ -692,6 +694,8 @@ class MetadataRecord(_message.Message):
     @_builtins.property
     def client_quota(self) -> Global___ClientQuotaRecord: ...
     @_builtins.property
+    def remote_log(self) -> _bucket_pb2.RemoteLogRecord: ...
+    @_builtins.property
     def recovery(self) -> Global___RecoveryRecord: ...
     @_builtins.property
     def deleted_topics(self) -> Global___DeletedTopicsRecord: ...
@@ -711,14 +715,15 @@ class MetadataRecord(_message.Message):
         access_control_entry: Global___AccessControlEntryRecord | None = ...,
         scram_credential: Global___ScramCredentialRecord | None = ...,
         client_quota: Global___ClientQuotaRecord | None = ...,
+        remote_log: _bucket_pb2.RemoteLogRecord | None = ...,
         recovery: Global___RecoveryRecord | None = ...,
         deleted_topics: Global___DeletedTopicsRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota", "recovery", "deleted_topics"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota", "remote_log", "recovery", "deleted_topics"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 

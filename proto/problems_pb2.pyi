@@ -50,6 +50,14 @@ class _ProblemKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ProblemKi
     """one of several log directories of a broker has failed, or is full"""
     DELAYED_RECORDS_WAIT: _ProblemKind.ValueType  # 11
     """an inbox or a ladder keeps records that it cannot move on"""
+    BUCKET_UNAVAILABLE: _ProblemKind.ValueType  # 12
+    """a broker cannot use the bucket, or has another one than the other brokers"""
+    BUCKET_DAMAGED: _ProblemKind.ValueType  # 13
+    """the bucket cannot serve some offsets of a partition"""
+    UPLOADS_BEHIND: _ProblemKind.ValueType  # 14
+    """records wait for their upload, so the disk cannot drop them"""
+    BACKUP_BEHIND: _ProblemKind.ValueType  # 15
+    """the newest state that the bucket can restore is old"""
     LOG_OUTDATED: _ProblemKind.ValueType  # 20
     """a replica must copy its log again, mostly because it has missed tombstones or markers"""
     RECORDS_MISSING: _ProblemKind.ValueType  # 24
@@ -123,6 +131,14 @@ LOG_DIR_FAILED: ProblemKind.ValueType  # 10
 """one of several log directories of a broker has failed, or is full"""
 DELAYED_RECORDS_WAIT: ProblemKind.ValueType  # 11
 """an inbox or a ladder keeps records that it cannot move on"""
+BUCKET_UNAVAILABLE: ProblemKind.ValueType  # 12
+"""a broker cannot use the bucket, or has another one than the other brokers"""
+BUCKET_DAMAGED: ProblemKind.ValueType  # 13
+"""the bucket cannot serve some offsets of a partition"""
+UPLOADS_BEHIND: ProblemKind.ValueType  # 14
+"""records wait for their upload, so the disk cannot drop them"""
+BACKUP_BEHIND: ProblemKind.ValueType  # 15
+"""the newest state that the bucket can restore is old"""
 LOG_OUTDATED: ProblemKind.ValueType  # 20
 """a replica must copy its log again, mostly because it has missed tombstones or markers"""
 RECORDS_MISSING: ProblemKind.ValueType  # 24

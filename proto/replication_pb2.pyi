@@ -175,6 +175,7 @@ class ReplicaPartitionData(_message.Message):
     DUE_MS_FIELD_NUMBER: _builtins.int
     GAP_END_OFFSET_FIELD_NUMBER: _builtins.int
     IS_LOG_START_ONLY_FIELD_NUMBER: _builtins.int
+    PRODUCERS_FIELD_NUMBER: _builtins.int
     CLEAN_BELOW_FIELD_NUMBER: _builtins.int
     REMOVABLE_BELOW_FIELD_NUMBER: _builtins.int
     REMOVED_BELOW_FIELD_NUMBER: _builtins.int
@@ -208,6 +209,8 @@ class ReplicaPartitionData(_message.Message):
     """with diverging_epoch: from its end up to here, compaction has left no record"""
     is_log_start_only: _builtins.bool
     """the answer to wants_log_start; the logs were not compared"""
+    producers: _builtins.bytes
+    """for an empty log that begins where the bucket ends: the producer snapshot there"""
     clean_below: _builtins.int
     """These three are set if the leader's log may have gaps (rule 41).
     the leader's own; see ReplicaPosition
@@ -248,6 +251,7 @@ class ReplicaPartitionData(_message.Message):
         due_ms: _builtins.int = ...,
         gap_end_offset: _builtins.int = ...,
         is_log_start_only: _builtins.bool = ...,
+        producers: _builtins.bytes = ...,
         clean_below: _builtins.int = ...,
         removable_below: _builtins.int = ...,
         removed_below: _builtins.int = ...,
@@ -258,7 +262,7 @@ class ReplicaPartitionData(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc", "diverging_epoch", b"diverging_epoch", "previous_crc", b"previous_crc"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc", "answers_recopy", b"answers_recopy", "clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "has_damage", b"has_damage", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "must_wait", b"must_wait", "offset_gaps", b"offset_gaps", "partition", b"partition", "previous_crc", b"previous_crc", "records", b"records", "removable_below", b"removable_below", "removed_below", b"removed_below", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc", "answers_recopy", b"answers_recopy", "clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "has_damage", b"has_damage", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "must_wait", b"must_wait", "offset_gaps", b"offset_gaps", "partition", b"partition", "previous_crc", b"previous_crc", "producers", b"producers", "records", b"records", "removable_below", b"removable_below", "removed_below", b"removed_below", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__previous_crc: _TypeAlias = _typing.Literal["previous_crc"]  # noqa: Y015
     _WhichOneofArgType__previous_crc: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc"]  # noqa: Y015

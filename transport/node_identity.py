@@ -85,6 +85,7 @@ COMMANDS_OF_BROKERS: Final = frozenset(
         "replica_failed",
         "replica_conflict",
         "complete_reassignments",
+        "commit_remote_log",
     }
 )
 """A broker sends these for itself, and names itself in them."""

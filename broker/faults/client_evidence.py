@@ -41,7 +41,7 @@ class ClientEvidence:
 
     def _with_log_start(self, asked: SeenPartition) -> SeenPartition:
         partition = self._broker.replica_manager.partitions.get(asked.topic, asked.partition or 0)
-        return asked if partition is None else replace(asked, log_start_offset=partition.log.log_start_offset)
+        return asked if partition is None else replace(asked, log_start_offset=partition.start_offset)
 
     def _report(self, finding: Finding) -> None:
         self._agent.send("finding", finding.kind, finding.client_id, finding.library, finding.facts)

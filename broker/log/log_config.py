@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ...cluster.topic_config import TopicConfig
+from ...cluster.topic_config import SEGMENT_BYTES, TopicConfig
 
 _DAY_MS = 24 * 60 * 60 * 1000
+_TIERED_SEGMENT_BYTES = 64 << 20
+"""The disk can drop only whole segments."""
 _NEVER = 2**62
 """Kafka writes "never" as the largest long. Values close to that mean the same."""
 
@@ -31,6 +33,7 @@ class LogConfig:
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int | None = None
     writes_log_start: bool = False  # at once, because it says which delayed records were moved
+    is_tiered: bool = False  # the two retentions are the local ones, and apply only to what the bucket has
     is_known: bool = True  # False: the topic's settings are not known yet, so nothing may be deleted
 
     @classmethod
@@ -41,13 +44,18 @@ class LogConfig:
         segment_ms = topic_config.segment_ms
         if topic_config.compacted:  # the active segment is never compacted, so its age is limited
             segment_ms = min(segment_ms, max_lag_ms)
+        segment_bytes = topic_config.segment_bytes
+        if topic_config.tiered and segment_bytes == SEGMENT_BYTES:
+            segment_bytes = max(_TIERED_SEGMENT_BYTES, topic_config.batch_bytes_max)
+        kept_ms, kept_bytes = topic_config.kept_on_disk_ms, topic_config.kept_on_disk_bytes
+        drops = deleted or topic_config.tiered  # without a cleanup policy, the bucket keeps everything
         return cls(
-            segment_bytes=topic_config.segment_bytes,
+            segment_bytes=segment_bytes,
             segment_ms=segment_ms,
             segment_index_bytes=topic_config.segment_index_bytes,
             index_interval_bytes=topic_config.index_interval_bytes,
-            retention_ms=topic_config.retention_ms if deleted and topic_config.retention_ms >= 0 else None,
-            retention_bytes=topic_config.retention_bytes if deleted and topic_config.retention_bytes >= 0 else None,
+            retention_ms=kept_ms if drops and kept_ms >= 0 else None,
+            retention_bytes=kept_bytes if drops and kept_bytes >= 0 else None,
             flush_messages=None if topic_config.flush_messages > _NEVER else topic_config.flush_messages,
             flush_ms=None if topic_config.flush_ms > _NEVER else topic_config.flush_ms,
             file_delete_delay_ms=topic_config.file_delete_delay_ms,
@@ -57,6 +65,7 @@ class LogConfig:
             min_compaction_lag_ms=topic_config.min_compaction_lag_ms,
             max_compaction_lag_ms=None if max_lag_ms > _NEVER else max_lag_ms,
             writes_log_start=bool(topic_config.delay_topic_id),
+            is_tiered=topic_config.tiered,
         )
 
 

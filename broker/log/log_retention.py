@@ -68,6 +68,8 @@ def _count_deletable(log: PartitionLog, now_ms: int | None, high_watermark: Offs
         SegmentAge(end, segment.size, segment.largest[0], segment.modified_ms)
         for segment, end in zip(segments, ends, strict=True)
     ]
+    if log.config.is_tiered:
+        high_watermark = min(high_watermark, max(log.uploaded_below, log.log_start_offset))
     return deletable_segments(
         ages,
         now_ms=now_ms,

@@ -54,6 +54,7 @@ from .lost_files import LostFiles
 from .old_segments import OldSegments
 from .producers.open_transactions import AbortedTransaction
 from .producers.producer_snapshots import ProducerSnapshots
+from .producers.producer_state import ProducerStates
 from .segment_roller import SegmentRoller
 from .segments.batch_run import lacks_records
 from .segments.batch_time import FindFirst, first_record_at
@@ -121,6 +122,7 @@ class PartitionLog:
         # Replication sets these.
         self.first_leader_epoch = LeaderEpoch(0)  # of the partition, not of the records that are left
         self.applies_retention = True  # False on a follower: it deletes only segments below the log start (rule 36)
+        self.uploaded_below = Offset(0)  # in a tiered topic, retention deletes only what the bucket has (rule B1)
         self.on_retention: Callable[[], None] | None = None  # called when retention has moved the log start
 
         # The log directory sets these.
@@ -649,6 +651,18 @@ class PartitionLog:
         self._flush_at = self._next_flush_offset()
         self.compaction.uncleaned_from(Offset(0))
         logger.info("log_restarted partition=%s start_offset=%d", self.topic_partition, offset)
+
+    def take_producers(self, snapshot: bytes) -> None:
+        """Gives an empty log the state of the producers at its start, so that it recognizes their retries (rule 17).
+
+        :raises KafkaStorageError: the disk failed, or the snapshot is damaged.
+        """
+        try:
+            states = ProducerStates.decode(snapshot, self.log_end_offset)
+            self._snapshots.write(states, sync=False)
+        except (OSError, CorruptFileError) as error:
+            raise self.storage.error("cannot store the state of the producers", error) from error
+        self.producer_states = states
 
     def advance_log_start_to(self, offset: Offset, *, at_once: bool = False) -> bool:
         """Hides all records below `offset` (DeleteRecords, or the leader's log start). Returns whether the log start

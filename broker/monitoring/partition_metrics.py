@@ -55,11 +55,11 @@ _OF_LEADERS: Final[tuple[tuple[str, str, OfLeader], ...]] = (
         lambda partition, leader: int(partition.preferred_leader == leader.state.broker_id),
     ),
     ("kafka_topic_partition_current_offset", "The high watermark.", lambda _, leader: leader.state.high_watermark),
-    ("kafka_topic_partition_oldest_offset", "The first offset.", lambda partition, _: partition.log.log_start_offset),
+    ("kafka_topic_partition_oldest_offset", "The first offset.", lambda partition, _: partition.start_offset),
 )
 _OF_REPLICAS: Final[tuple[tuple[str, str, Callable[[Partition], int]], ...]] = (
     ("kafka_log_log_size", "Bytes of the replica's log.", lambda partition: partition.log.size_bytes),
-    ("kafka_log_log_logstartoffset", "The first offset.", lambda partition: partition.log.log_start_offset),
+    ("kafka_log_log_logstartoffset", "The first offset.", lambda partition: partition.start_offset),
     ("kafka_log_log_logendoffset", "The offset after the last record.", lambda partition: partition.log.log_end_offset),
 )
 

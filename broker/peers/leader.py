@@ -83,9 +83,11 @@ class LeaderRequests:
     async def _fetch(self, fetch: Fetch) -> FetchOutcome:
         reader = self._replicas.reader
         (outcome,) = reader.read(fetch)
-        if (confirmation := reader.wait_for_records(fetch, [outcome])) is not None:
-            await confirmation
+        while (waiting := reader.wait_for_records(fetch, [outcome])) is not None:  # for a confirmation or a download
+            await waiting
             (outcome,) = reader.read(fetch)
+            if not outcome.is_downloading:
+                break
         if outcome.error is OffsetOutOfRangeError.error_code:
             limits = f"it begins at {outcome.log_start_offset} and ends at {outcome.high_watermark}"
             raise OffsetOutOfRangeError(f"{outcome.message}: {limits}")

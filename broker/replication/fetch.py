@@ -3,6 +3,8 @@
 Consumers with isolation.level=read_committed read up to the last stable offset, and are told which of the transactions
 in the records were aborted (KIP-98).
 
+What is older than the disk's first offset comes from the bucket, if the topic is tiered (`bucket/history.py`).
+
 Followers have their own path: see `streams/leader_session.py`.
 """
 
@@ -10,12 +12,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset
 from ...proto.records.batch import Buffer, parse_header
+from ..bucket.store import NO_BUCKET, BucketError, Downloading
 from ..log.consumer_read import read_for_consumer
 from ..log.errors import LargeBatchError
 from .deadline_timer import DeadlineTimer
@@ -29,6 +32,9 @@ if TYPE_CHECKING:
     from .leader_replica import LeaderReplica
     from .partition import Partition
     from .partitions import Partitions
+
+_DOWNLOAD_WAIT_MS_MIN: Final = 500
+"""Even a fetch that does not wait for new records waits this long for old ones, as with remote.fetch.max.wait.ms."""
 
 
 class Reader:
@@ -50,9 +56,12 @@ class Reader:
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
         """None if `outcomes` can be sent at once. Otherwise a future that is done when it is time to read again."""
         size_bytes = sum([len(outcome.records) for outcome in outcomes])
+        wait_ms, min_bytes = fetch.max_wait_ms, fetch.min_bytes
+        if not size_bytes and any(outcome.is_downloading for outcome in outcomes):
+            wait_ms, min_bytes = max(wait_ms, _DOWNLOAD_WAIT_MS_MIN), max(min_bytes, 1)
         if (
-            size_bytes >= fetch.min_bytes
-            or fetch.max_wait_ms <= 0
+            size_bytes >= min_bytes
+            or wait_ms <= 0
             or not outcomes
             or any(outcome.is_urgent or outcome.stops_short for outcome in outcomes)
         ):
@@ -60,14 +69,12 @@ class Reader:
         if size_bytes:
             self._not_sent(fetch, outcomes)
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        waiting = WaitingFetch(
-            fetch.min_bytes - size_bytes, lambda _: None if future.done() else future.set_result(None)
-        )
+        waiting = WaitingFetch(min_bytes - size_bytes, lambda _: None if future.done() else future.set_result(None))
         for request in fetch.partitions:
             partition = self._partitions.get(request.topic, request.partition)
             if partition is not None:
                 waiting.wait_on(partition.stable_fetches if fetch.read_committed else partition.fetches)
-        self._timer.add(waiting, fetch.max_wait_ms)
+        self._timer.add(waiting, wait_ms)
         for outcome in outcomes:
             if outcome.lacks_memory:
                 self._large_responses.waiting[waiting] = None
@@ -169,7 +176,7 @@ class Reader:
                 f"offset {request.fetch_offset} is past the end here, and nobody confirms that this broker leads still",
                 to_be_confirmed=True,
             )
-        if not partition.log.log_start_offset <= request.fetch_offset <= partition.log.log_end_offset:
+        if not partition.start_offset <= request.fetch_offset <= partition.log.log_end_offset:
             return _fetch_outcome(
                 partition,
                 high_watermark,
@@ -195,20 +202,19 @@ class Reader:
             )
         aborted: Sequence[AbortedTransaction] | None = None
         try:
-            records = read_for_consumer(
-                partition.log,
+            records, aborted = _records(
+                partition,
+                fetch,
                 request.fetch_offset,
                 max_bytes=max(max_bytes, 0),
                 end_offset=end_offset,
                 min_one_batch=nothing_yet,
                 large_bytes_max=self._large_responses.free_for(user),
             )
-            if fetch.read_committed:
-                if partition.log.damage.any:
-                    partition.log.damage.check_outcomes(records)
-                aborted = _aborted_in(partition.log, request.fetch_offset, records) if partition.log.aborted else ()
-            elif partition.log.aborted:
-                fetch.beside_aborted.append(request.topic)
+        except Downloading:
+            aborted = () if fetch.read_committed else None
+            outcome = _fetch_outcome(partition, high_watermark, last_stable_offset, aborted_transactions=aborted)
+            return outcome.replace(is_downloading=True)
         except LargeBatchError:
             self._large_responses.make_room(user)
             aborted = () if fetch.read_committed else None
@@ -223,13 +229,12 @@ class Reader:
             return _fetch_outcome(partition, high_watermark, last_stable_offset, error.error_code, str(error))
         partition.traffic.fetches += 1
         partition.traffic.bytes_out += len(records)
-        log_start_offset = partition.log.log_start_offset
         return FetchOutcome(
             ErrorCode.NONE,
             "",
             high_watermark,
             last_stable_offset,
-            log_start_offset,
+            partition.start_offset,
             records,
             aborted_transactions=aborted,
         )
@@ -245,6 +250,46 @@ class Reader:
         if partition is None or partition.leader_epoch is None:
             return found
         return (partition, None) if partition.failure is None else ErrorCode.KAFKA_STORAGE_ERROR
+
+
+def _records(
+    partition: Partition,
+    fetch: Fetch,
+    offset: Offset,
+    *,
+    max_bytes: int,
+    end_offset: Offset,
+    min_one_batch: bool,
+    large_bytes_max: int,
+) -> tuple[Buffer, Sequence[AbortedTransaction] | None]:
+    """Reads from the disk or the bucket. Under read_committed, it also returns the aborted transactions."""
+    log = partition.log
+    if offset < log.log_start_offset:
+        if partition.history is None:
+            raise BucketError(NO_BUCKET)
+        old, aborted = partition.history.read(
+            offset,
+            max_bytes=max_bytes,
+            end_offset=end_offset,
+            min_one_batch=min_one_batch,
+            large_bytes_max=large_bytes_max,
+        )
+        return old, aborted if fetch.read_committed else None
+    records = read_for_consumer(
+        log,
+        offset,
+        max_bytes=max_bytes,
+        end_offset=end_offset,
+        min_one_batch=min_one_batch,
+        large_bytes_max=large_bytes_max,
+    )
+    if not fetch.read_committed:
+        if log.aborted:
+            fetch.beside_aborted.append(partition.topic)
+        return records, None
+    if log.damage.any:
+        log.damage.check_outcomes(records)
+    return records, _aborted_in(log, offset, records) if log.aborted else ()
 
 
 def _aborted_in(log: PartitionLog, fetch_offset: Offset, records: Buffer) -> Sequence[AbortedTransaction]:
@@ -264,7 +309,7 @@ def _divergence(partition: Partition, request: PartitionFetch) -> tuple[LeaderEp
         return None
     if partition.leader_epoch is not None and asked > partition.leader_epoch:
         return ErrorCode.UNKNOWN_LEADER_EPOCH  # this broker is behind, not the consumer
-    epoch, end_offset = partition.log.end_offset_for_epoch(asked)
+    epoch, end_offset = partition.end_offset_for_epoch(asked)
     if epoch is None:
         return ErrorCode.OFFSET_OUT_OF_RANGE
     if epoch < asked or end_offset < request.fetch_offset:
@@ -304,7 +349,7 @@ def _fetch_outcome(
         message,
         high_watermark,
         last_stable_offset,
-        partition.log.log_start_offset,
+        partition.start_offset,
         b"",
         diverging_epoch,
         preferred_read_replica,

@@ -135,6 +135,9 @@ class LeaderReplica:
         self._stable_fetches: StableFetches | None = None  # once a consumer has waited under read_committed
         self.guards: Final = TransactionGuards(log)
         self.produced_batches = 0  # by clients, in this leader epoch
+        # The producer snapshot at the end of the last upload, and whether a new follower waits for it.
+        self.uploaded_producers: tuple[int, bytes] | None = None
+        self.wants_producers = False
         self.append_times: Final = AppendTimes()
         self.armed: Final[dict[ArmedStream, None]] = {}
         # End offsets and sizes of the batches above the high watermark, which waiting fetches count.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset
+from ..bucket.store import NO_BUCKET, BucketError, Downloading
 from ..log.errors import LargeBatchError
 from .batches.batch_search import BatchSearch, UnsearchedBatch
 from .partition_request import (
@@ -25,7 +26,8 @@ from .partition_request import (
 if TYPE_CHECKING:
     from .partition import Partition
 
-_FROM_LOG_START: Final = frozenset({EARLIEST_TIMESTAMP, EARLIEST_LOCAL_TIMESTAMP})
+_DOWNLOAD_WAIT_S_MAX: Final = 5.0
+"""The later requests of the client's connection wait too. The download goes on, and serves its next attempt."""
 _IN_TIERED_STORAGE: Final = frozenset({LATEST_TIERED_TIMESTAMP, EARLIEST_PENDING_UPLOAD_TIMESTAMP})
 _NOTHING: Final = ListOffsetOutcome(ErrorCode.NONE)
 
@@ -74,6 +76,10 @@ class OffsetLookup:
                 return _list_offset(partition, timestamp, committed_only, read_committed, batches)
             except UnsearchedBatch as unsearched:
                 batch = unsearched
+            except Downloading as downloading:
+                if not (await asyncio.wait([downloading.task], timeout=_DOWNLOAD_WAIT_S_MAX))[0]:
+                    return ListOffsetOutcome(BucketError.error_code, "the bucket is slow; try again")
+                continue
             try:
                 async with nullcontext() if batches.reads_large else self._one_at_a_time:
                     await batches.search_aside(batch)
@@ -84,11 +90,15 @@ class OffsetLookup:
 def _list_offset(
     partition: Partition, timestamp: int, committed_only: bool, read_committed: bool, batches: BatchSearch
 ) -> ListOffsetOutcome:
-    """Looks up one offset. :raises UnsearchedBatch: search that batch, then call this again."""
-    if timestamp in _FROM_LOG_START:
-        return _outcome(partition, None, partition.log.log_start_offset)
+    """Looks up one offset. :raises UnsearchedBatch, Downloading: call this again when that is done."""
+    if timestamp == EARLIEST_TIMESTAMP:
+        return _outcome(partition, None, partition.start_offset)
+    if timestamp == EARLIEST_LOCAL_TIMESTAMP:
+        return _outcome(partition, None, max(partition.start_offset, partition.log.log_start_offset))
     if timestamp in _IN_TIERED_STORAGE:
-        return _NOTHING  # there is no tiered storage
+        if partition.tiered_start is None or not partition.remote.newest:
+            return _NOTHING
+        return _outcome(partition, None, Offset(partition.remote.end_offset - (timestamp == LATEST_TIERED_TIMESTAMP)))
     end_offset = partition.log.log_end_offset
     if committed_only:
         end_offset = partition.last_stable_offset if read_committed else partition.high_watermark
@@ -98,22 +108,34 @@ def _list_offset(
         return _not_available(partition) if unsure else _outcome(partition, None, end_offset)
     if timestamp < MAX_TIMESTAMP:
         return ListOffsetOutcome(ErrorCode.INVALID_REQUEST, f"timestamp {timestamp} has no meaning")
-    log = partition.log
     try:
-        if timestamp == MAX_TIMESTAMP:
-            entry = log.max_timestamp(batches.find_first)
-        else:
-            entry = log.offset_for_timestamp(timestamp, batches.find_first)
+        entry = _search(partition, timestamp, batches)
     except KafkaStorageError as error:
         partition.suspend(error)
         return ListOffsetOutcome(error.error_code, str(error))
-    except KafkaError as error:  # the records of a batch cannot be decoded
+    except KafkaError as error:  # the records of a batch cannot be decoded, or the bucket fails
         return ListOffsetOutcome(error.error_code, str(error))
     if entry is not None and entry[1] < end_offset:
-        return _outcome(partition, *entry)
+        return _outcome(partition, entry[0], max(Offset(entry[1]), partition.start_offset))
     return (
         _not_available(partition) if unsure else ListOffsetOutcome(ErrorCode.NONE, leader_epoch=partition.leader_epoch)
     )
+
+
+def _search(partition: Partition, timestamp: int, batches: BatchSearch) -> tuple[int, int] | None:
+    """Returns the timestamp and the offset of a record in the bucket or on the disk."""
+    log, history, old = partition.log, partition.history, None
+    if partition.start_offset < log.log_start_offset:
+        if history is None:
+            raise BucketError(NO_BUCKET)
+        if timestamp == MAX_TIMESTAMP:
+            old = history.max_timestamp(log.log_start_offset, batches.find_first)
+        else:
+            old = history.offset_for_timestamp(timestamp, log.log_start_offset, batches.find_first)
+    if timestamp != MAX_TIMESTAMP:
+        return old or log.offset_for_timestamp(timestamp, batches.find_first)
+    new = log.max_timestamp(batches.find_first)
+    return new if old is None or (new is not None and new[0] > old[0]) else old
 
 
 def epoch_end_offset(partition: Partition, epoch: int) -> EpochEndOffsetOutcome:
@@ -121,12 +143,14 @@ def epoch_end_offset(partition: Partition, epoch: int) -> EpochEndOffsetOutcome:
     latest = partition.log.epoch_cache.latest_epoch
     if epoch < 0 or latest is None or epoch > latest:
         return EpochEndOffsetOutcome(ErrorCode.NONE)
-    found, end_offset = partition.log.end_offset_for_epoch(LeaderEpoch(epoch))
+    found, end_offset = partition.end_offset_for_epoch(LeaderEpoch(epoch))
     return EpochEndOffsetOutcome(ErrorCode.NONE, found, end_offset)
 
 
 def _outcome(partition: Partition, timestamp: int | None, offset: Offset) -> ListOffsetOutcome:
     epoch = partition.log.epoch_cache.epoch_for_offset(offset)
+    if epoch is None and partition.history is not None:
+        epoch = partition.history.epoch_for_offset(offset)
     return ListOffsetOutcome(ErrorCode.NONE, "", timestamp, offset, partition.leader_epoch if epoch is None else epoch)
 
 

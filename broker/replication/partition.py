@@ -16,11 +16,13 @@ Each change happens without an await, so no other task sees an intermediate stat
 from __future__ import annotations
 
 import logging
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from ...cluster.image import PartitionImage
 from ...cluster.invariant import invariant
+from ...cluster.remote_log import NO_REMOTE_LOG
 from ...cluster.topic_config import INTERNAL_TOPICS, TopicConfig, is_throttled
+from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition
 from ...proto.replication_pb2 import ReplicaPartitionData
@@ -40,6 +42,9 @@ from .rules.leader import LeaderState
 from .rules.offsets import check_order, follower_high_watermark
 from .traffic import TopicTraffic
 from .transactions.stable_fetches import SURELY_ENOUGH_BYTES, StableFetches
+
+if TYPE_CHECKING:
+    from ..bucket.history import History
 
 logger = logging.getLogger(__name__)
 
@@ -117,6 +122,9 @@ class Partition:
         self._offer_again_ms = 0  # not before that time again
         self.waits_for_space = False  # a follower that copies nothing until its disk has space
         self._alone_until_ms = 0  # until then, failures of the log are not reported to the controllers again
+        self.remote: RemoteLogRecord = NO_REMOTE_LOG  # what the bucket has; see `take_remote`
+        self.tiered_start: Offset | None = None
+        self.history: History | None = None  # None: this broker has no bucket
         self.guard: Final = ReplicaGuard(self)
         log.applies_retention = False
         self.compaction: Final = CoordinatedCompaction(self)
@@ -128,6 +136,11 @@ class Partition:
     def high_watermark(self) -> Offset:
         """The end of the committed records, as far as this replica knows."""
         return self._high_watermark if self.leader is None else self.leader.state.high_watermark
+
+    @property
+    def start_offset(self) -> Offset:
+        """The first offset that clients can read. `log.log_start_offset` is the first one on this disk."""
+        return self.log.log_start_offset if self.tiered_start is None else self.tiered_start
 
     @property
     def last_stable_offset(self) -> Offset:
@@ -183,6 +196,48 @@ class Partition:
         replicas = self.config.follower_replication_throttled_replicas
         return is_throttled(replicas, self.topic_id_partition.partition, self.host.broker_id)
 
+    def wake_fetches(self) -> None:
+        """Has the waiting fetches read again."""
+        self.fetches.finish_all()
+        self.stable_fetches.finish_all()
+
+    # --- the bucket ------------------------------------------------------------------------------------------
+
+    def take_remote(self, record: RemoteLogRecord) -> None:
+        """Applies what the metadata say about the bucket. Call it before `lead` with the same metadata."""
+        self.remote = record
+        self.tiered_start = Offset(record.start_offset) if record.is_tiered else None
+        self.log.uploaded_below = Offset(record.end_offset if record.is_tiered else 0)
+
+    def continues(self, end_offset: int, leader_epoch: int) -> bool:
+        """False if this log is known to lack the batch of that epoch which ends at `end_offset`."""
+        known = self.log.epoch_cache.epoch_for_offset(end_offset - 1)
+        return end_offset <= self.log.log_end_offset and known in (None, leader_epoch)
+
+    @property
+    def continues_bucket(self) -> bool:
+        """False if the bucket has committed records that this log has lost, by a power cut or an unclean election."""
+        record = self.remote
+        if not record.newest:
+            return record.end_offset <= self.log.log_end_offset
+        return self.continues(record.end_offset, record.newest[-1].blocks[-1].leader_epoch)
+
+    def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset]:
+        """Like that of the log, for clients: the bucket knows the epochs that the disk has forgotten."""
+        earliest = self.log.epoch_cache.earliest_epoch
+        if self.history is not None and self.tiered_start is not None and earliest is not None and epoch < earliest:
+            found = self.history.end_offset_for_epoch(epoch)
+            if found is not None:
+                return found
+        return self.log.end_offset_for_epoch(epoch)
+
+    def _start_where_bucket_ends(self) -> None:
+        """In a tiered topic the bucket counts as a replica: its offsets must never be given to other records."""
+        end_offset = Offset(self.remote.end_offset)
+        self.log.state.due_ms = 0
+        self.log.state.explain(end_offset, self.log.log_start_offset)
+        self._start_over(end_offset)
+
     # --- roles -----------------------------------------------------------------------------------------------
 
     def lead(self, image: PartitionImage, now_ms: int, log_level: int = logging.INFO) -> None:
@@ -215,6 +270,8 @@ class Partition:
         goes_on = self.leader if self.leader_epoch is not None and image.leader_epoch == self.leader_epoch + 1 else None
         produces = None if goes_on is None else goes_on.hand_over_produces()
         self._resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if self.tiered_start is not None and not self.continues_bucket:
+            self._start_where_bucket_ends()
         check_order(self.log.log_start_offset, self.high_watermark, self.log.log_end_offset)
         self.leader_id = image.leader
         self.leader_epoch = image.leader_epoch
@@ -484,6 +541,7 @@ class Partition:
             self._note_epoch(response.leader_epoch)
         elif isinstance(action, StartOverAt):
             self._start_over(action.offset if self.electable else response.log_start_offset)
+            self._take_producers(data, response.log_start_offset)
             self._note_epoch(response.leader_epoch)
         if self._high_watermark < high_watermark:
             self.guard.high_watermark_fell()
@@ -507,6 +565,8 @@ class Partition:
 
     def _append(self, data: ReplicaPartitionData, records: bytes, response: LeaderResponse) -> None:
         log = self.log
+        if log.log_start_offset == log.log_end_offset:
+            self._take_producers(data, response.fetch_offset)
         if response.has_records:
             disk = self.log.disk
             if disk.free_bytes - len(records) < disk.copy_floor:
@@ -545,6 +605,10 @@ class Partition:
             log.advance_log_start_to(min(response.log_start_offset, self._high_watermark))
             if response.log_start_offset < log.log_start_offset and self.guard.has_lost_start:
                 LogRepair(log).lower_start(response.log_start_offset, self.host.clock.wall_ms())
+
+    def _take_producers(self, data: ReplicaPartitionData, offset: Offset) -> None:
+        if data.producers and self.log.segments.is_empty and self.log.log_end_offset == offset:
+            self.log.take_producers(data.producers)
 
     def _check_space(self, disk: DiskGauge) -> None:
         try:

@@ -157,6 +157,7 @@ class FetchOutcome(Value):
         to_be_confirmed: bool = False,
         aborted_transactions: Sequence[AbortedTransaction] | None = None,
         lacks_memory: bool = False,
+        is_downloading: bool = False,
     ) -> None:
         self.error: Final = error
         self.message: Final = message
@@ -171,6 +172,7 @@ class FetchOutcome(Value):
         # Under read_committed, the aborted transactions with batches in `records`, by first offset. Otherwise None.
         self.aborted_transactions: Final = aborted_transactions
         self.lacks_memory: Final = lacks_memory  # for the next batch, which is large (`large_responses.py`)
+        self.is_downloading: Final = is_downloading  # the records are on their way from the bucket
 
     def without_records(self) -> FetchOutcome:
         """Returns the outcome for a client that has exceeded its quota."""

@@ -97,6 +97,7 @@ class Partitions:
         self.workers: dict[BrokerId, BrokerId] = {}  # of the whole cluster, with the broker that has started each
         self.by_key: Final[dict[PartitionKey, Partition]] = {}
         self.by_name: Final[dict[tuple[str, int], Partition]] = {}
+        self.on_created: Callable[[Partition], None] = lambda _: None
         self.traffic: Final = Traffic()
         self.leaderless: Final = LeaderlessLogs(self.by_key)
         self.problems: Final = ReplicaProblems(broker_id, clock)
@@ -439,6 +440,10 @@ class Partitions:
             for topic in delta.topics_deleted:  # including topics without a replica here
                 self._configs.pop(topic.topic_id, None)
                 self.traffic.deleted(topic.name)
+            if new.remote_logs is not old.remote_logs:  # first, and at once: settings and roles depend on them
+                for partition in self.by_key.values():
+                    if (record := new.remote_log(partition.topic_id_partition)) is not partition.remote:
+                        partition.take_remote(record)
             await self._one_by_one(self._reconfigure, delta.configs_changed)
             if new.configs is not old.configs:
                 self._take_quotas(new)
@@ -535,7 +540,7 @@ class Partitions:
             self._missing_records.applied(partition, local.partition)
             if local.partition.leader == self.broker_id:
                 self._fetchers.unfollow(partition)
-                partition.lead(local.partition, self.clock.monotonic_ms(), log_level)
+                self._lead(partition, local.partition, log_level)
                 self._missing_records.check(partition)
                 self.repairs.replace_old_segments(partition)
             else:
@@ -572,6 +577,15 @@ class Partitions:
         self._try_later(key)
         self.leaderless.absent(local.partition)
         return True
+
+    def _lead(self, partition: Partition, image: PartitionImage, log_level: int) -> None:
+        try:
+            partition.lead(image, self.clock.monotonic_ms(), log_level)
+        except KafkaStorageError:
+            if partition.leader is None:  # its log could not be emptied, to begin where the bucket ends
+                self._try_later(partition.topic_id_partition)
+                self._failure_sender.want(MissingReplica(str(partition), partition.key, image.leader_epoch))
+            raise
 
     def _follow(self, partition: Partition, image: PartitionImage, log_level: int) -> None:
         """Makes a replica follow. :raises KafkaStorageError: the log could not be emptied; this is retried later."""
@@ -620,6 +634,8 @@ class Partitions:
             config=config,
             traffic=self.traffic.of(local.topic.name),
         )
+        partition.take_remote(self._image.remote_log(topic_id_partition))
+        self.on_created(partition)
         self.by_key[key] = partition
         self.by_name[(local.topic.name, key[1])] = partition
         self.repairs.watch(partition)

@@ -213,7 +213,7 @@ class Appender:
         traffic.bytes_in += len(request.records)
         traffic.messages_in += appended.last_offset - appended.base_offset + 1
         outcome = ProduceOutcome(
-            _NO_ERROR, "", appended.base_offset, appended.log_append_time_ms, partition.log.log_start_offset
+            _NO_ERROR, "", appended.base_offset, appended.log_append_time_ms, partition.start_offset
         )
         required = Offset(appended.last_offset + 1)
         if acks != ACKS_ALL or state.high_watermark >= required:

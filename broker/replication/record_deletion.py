@@ -2,12 +2,14 @@
 
 The leader moves its log start offset at once, so that consumers can no longer read the records. Then the followers move
 theirs. The response contains the low watermark, and waits until every live replica has followed or the time is up.
+
+In a tiered topic the start is in the metadata, so the controllers commit it first.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -27,6 +29,7 @@ _LOOK_AGAIN_MS: Final = 200
 """How often to check whether a follower that is being waited for is still alive."""
 
 FindLeading = Callable[[TopicPartition], "tuple[Partition, LeaderReplica] | ErrorCode"]
+CommitStart = Callable[["Partition", Offset], Awaitable[ErrorCode]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +57,11 @@ class _Waiting:
 
 
 async def delete_records(
-    deletions: Sequence[RecordDeletion], timeout_ms: int, find_leading: FindLeading, clock: Clock
+    deletions: Sequence[RecordDeletion],
+    timeout_ms: int,
+    find_leading: FindLeading,
+    clock: Clock,
+    commit_start: CommitStart | None = None,
 ) -> list[RecordDeletionOutcome]:
     """Deletes records. Returns the outcome for each partition, in the order of `deletions`."""
     outcomes: list[RecordDeletionOutcome] = []
@@ -62,7 +69,7 @@ async def delete_records(
     time_slice = TimeSlice()
     for index, deletion in enumerate(deletions):
         await time_slice.pause()
-        begun = _begin(deletion, find_leading)
+        begun = await _begin(deletion, find_leading, commit_start)
         if isinstance(begun, ErrorCode):
             outcomes.append(RecordDeletionOutcome(begun))
             continue
@@ -94,7 +101,9 @@ async def delete_records(
             each.leader.low_watermark_listeners.pop(moved.set, None)
 
 
-def _begin(deletion: RecordDeletion, find_leading: FindLeading) -> _Waiting | ErrorCode:
+async def _begin(
+    deletion: RecordDeletion, find_leading: FindLeading, commit_start: CommitStart | None
+) -> _Waiting | ErrorCode:
     """Moves the leader's log start offset, or returns the error that prevents it."""
     if is_internal_topic(deletion.topic_partition.topic):
         return ErrorCode.INVALID_TOPIC_EXCEPTION
@@ -108,6 +117,11 @@ def _begin(deletion: RecordDeletion, find_leading: FindLeading) -> _Waiting | Er
     offset = partition.high_watermark if wanted == TO_HIGH_WATERMARK else Offset(wanted)
     if not 0 <= offset <= partition.high_watermark:
         return ErrorCode.OFFSET_OUT_OF_RANGE
+    if partition.config.tiered:
+        if error_code := await commit_start(partition, offset) if commit_start else ErrorCode.KAFKA_STORAGE_ERROR:
+            return error_code
+        if partition.leader is not leader:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
     try:
         leader.advance_log_start_to(offset)
     except KafkaStorageError as error:
@@ -125,7 +139,9 @@ def _finished(waiting: _Waiting, outcomes: list[RecordDeletionOutcome], listener
     waiting.leader = leader
     low_watermark = leader.low_watermark
     if low_watermark >= waiting.required:
-        outcomes[waiting.index] = RecordDeletionOutcome(ErrorCode.NONE, low_watermark)
+        outcomes[waiting.index] = RecordDeletionOutcome(
+            ErrorCode.NONE, min(low_watermark, waiting.partition.start_offset)
+        )
         return True
     leader.low_watermark_listeners[listener] = None
     return False

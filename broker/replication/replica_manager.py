@@ -25,7 +25,7 @@ from .partition import Partition
 from .partition_request import EpochEndOffsetOutcome, ListOffsetOutcome
 from .partitions import Partitions
 from .produce import Appender
-from .record_deletion import RecordDeletion, RecordDeletionOutcome, delete_records
+from .record_deletion import CommitStart, RecordDeletion, RecordDeletionOutcome, delete_records
 from .streams.command_sender import Submit
 from .streams.leader_session import HIGH_WATERMARK_DELAY_MS
 from .streams.transport import ReplicaTransport
@@ -97,6 +97,7 @@ class ReplicaManager:
         self.large_responses: Final = LargeResponses(clock)  # the listeners report theirs
         self.reader: Final = Reader(self.partitions, clock, self.in_touch, self.large_responses)
         self._offset_lookup = OffsetLookup()
+        self.commit_start: CommitStart | None = None  # set if this broker has a bucket
 
     async def start(self) -> None:
         """Starts the background work, including the log manager's."""
@@ -175,6 +176,7 @@ class ReplicaManager:
             timeout_ms,
             lambda name: self.partitions.leading(name.topic, None, name.partition, None),
             self._clock,
+            self.commit_start,
         )
 
 

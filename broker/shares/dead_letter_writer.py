@@ -158,7 +158,7 @@ class DeadLetterWriter:
         if config != self._refused_by or not self._settings().errors_deadletterqueue_copy_record_enable:
             self._too_large.clear()
         self._refused_by = config
-        start_offset = max(self._partition.log.log_start_offset, core.start_offset)
+        start_offset = max(self._partition.start_offset, core.start_offset)
         self._too_large = {
             offset: size
             for offset, size in self._too_large.items()

@@ -142,7 +142,7 @@ async def read_copies(
     forwarder: Forwarder, partition: Partition, offset: int, last_offset: int, timeout_ms: int
 ) -> dict[int, Record | str]:
     """The decoded records from this offset on, at least that one; for each that is missing, the reason."""
-    if offset < partition.log.log_start_offset:
+    if offset < partition.start_offset:
         return {offset: _DELETED}
     count, number = min(last_offset - offset + 1, _COPIED_RECORDS_MAX), partition.topic_id_partition.partition
     request = ReadRequest(topic=partition.topic, partition=number, offset=offset, max_records=count)

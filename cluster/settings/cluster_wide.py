@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ..config_key import text_of
+from ..remote_log import SYSTEM_ENABLE
 from ..topic_config import CLUSTER_CONFIG_KEYS, PARTITIONS_PER_TOPIC_MAX
 from .node_config import ConfigDefinition, ConfigValues, parse_bool, parse_int
 from .setting import keys_of, setting
@@ -46,6 +47,9 @@ class ClusterWideConfig:
         MIN_INSYNC_REPLICAS, None, parse_int(minimum=1, maximum=2**31 - 1), _documentation(MIN_INSYNC_REPLICAS)
     )
     deletes_topics: bool = setting(DELETE_TOPIC_ENABLE, True, parse_bool, f"Whether topics can be deleted. {_SEE}")
+    has_bucket: bool = setting(
+        SYSTEM_ENABLE, False, parse_bool, f"Whether topics can be tiered. remote.log.storage.url turns it on. {_SEE}"
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,7 +79,7 @@ _IGNORED: Final = {
         group.streams.acceptable.recovery.lag group.streams.max.warmup.replicas group.streams.num.warmup.replicas
     """,
     "Klamm stores no descriptions of topologies": "group.streams.topology.description.plugin.class",
-    "Klamm has no tiered storage": """
+    "Klamm's tiered storage needs no plug-in and no tuning; see remote.log.storage.url": """
         follower.fetch.last.tiered.offset.enable remote.fetch. remote.list. remote.log. rlmm. rsm.
     """,
     "Klamm issues no delegation tokens": "delegation.token.",
@@ -113,9 +113,6 @@ _REFUSED: Final = {
     "principal.builder.class": Refused(
         f"{_NO_CODE}; use ssl.principal.mapping.rules instead",
         "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
-    ),
-    "remote.log.storage.system.enable": Refused(
-        "Klamm has no tiered storage; remove it, and give the brokers disks for all that topics retain", "false"
     ),
     "sasl.oauthbearer.jwt.validator.class": Refused(
         f"{_NO_CODE}; remove it, and set sasl.oauthbearer.jwks.endpoint.url",

@@ -25,6 +25,7 @@ from ...cluster.records import (
     CONFIG_RESOURCE_TOPIC,
     config_record,
 )
+from ...cluster.remote_log import tiering_error
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -44,6 +45,7 @@ from ...proto.identifiers import BrokerId
 from ...proto.metadata_pb2 import MetadataRecord
 from .election import Election, LiveBrokers, PartitionChange, TopicRules
 from .limits import ENTRIES_PER_COMMAND_MAX, RECORDS_PER_COMMAND_MAX
+from .remote_logs import untiered_records
 from .result import ControllerResult, ItemError, refused
 
 NEAREST_KEYS_MAX: Final = 10
@@ -155,6 +157,7 @@ def _changes(
         after = {name: value for name, value in {**stored, **wanted}.items() if value is not None}
         problem = conflict(after) or binding_error(resource.resource_name, stored, after)
         problem = problem or copy_setting_error(stored, after, is_internal=is_internal_topic(resource.resource_name))
+        problem = problem or tiering_error(resource.resource_name, stored, after, image.cluster_defaults())
         if problem is not None:
             return ItemError(ErrorCode.INVALID_CONFIG, problem)
     elif len(stored.keys() | wanted.keys()) > DYNAMIC_KEYS_MAX and any(
@@ -286,6 +289,8 @@ def _partition_records(image: MetadataImage, after: MetadataImage) -> tuple[list
         old, new = old_rules.of(topic.name), new_rules.of(topic.name)
         if old.min_insync_replicas != new.min_insync_replicas:
             cleared.extend(_cleared(topic, live, new))
+        if old.tiered and not new.tiered:
+            cleared.extend(untiered_records(image, topic.name))
         if new.unclean_leader_election_enable and not old.unclean_leader_election_enable:
             elected.extend(_elected(topic, live, new))
     return cleared, elected

@@ -11,6 +11,7 @@ from uuid import uuid5
 from ...cluster.delay_topics import binding_error
 from ...cluster.image import MetadataImage, TopicImage
 from ...cluster.records import CONFIG_RESOURCE_TOPIC, cluster_record, config_record, remove_topic_record, topic_record
+from ...cluster.remote_log import tiering_error
 from ...cluster.settings.cluster_wide import DELETE_TOPIC_ENABLE
 from ...cluster.topic_config import (
     PARTITIONS_PER_TOPIC_MAX,
@@ -152,6 +153,7 @@ class _TopicCreation:
         if topic.configs.get(COPY_OF) and is_internal_topic(topic.name):
             return ItemError(ErrorCode.INVALID_CONFIG, "An internal topic cannot be a copy")
         problem = conflict(topic.configs) or binding_error(topic.name, {}, topic.configs)
+        problem = problem or tiering_error(topic.name, {}, topic.configs, self._image.cluster_defaults())
         return None if problem is None else ItemError(ErrorCode.INVALID_CONFIG, problem)
 
     def _place(self, topic: command_pb2.CreatableTopic) -> list[tuple[BrokerId, ...]] | ItemError:

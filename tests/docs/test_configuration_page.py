@@ -30,6 +30,5 @@ def test_the_page_is_what_is_generated(name: str) -> None:
 
 def test_no_key_is_left_out() -> None:
     text = (DOCS / "reference/configuration.md").read_text(encoding="utf-8")
-    fixed = {key.broker_synonym for key in writer()._FIXED}
-    for name in (BROKER_DEFINITION.keys.keys() | CONTROLLER_DEFINITION.keys.keys()) - fixed:
+    for name in BROKER_DEFINITION.keys.keys() | CONTROLLER_DEFINITION.keys.keys():
         assert f"`{name}`" in text, name

@@ -81,6 +81,10 @@ class AbortedTransactions:
 
         :raises OSError: the disk failed. :raises CorruptFileError: it did so again after an index was rebuilt.
         """
+        return [AbortedTransaction(each.producer_id, each.first_offset) for each in self.markers(start, end)]
+
+    def markers(self, start: Offset, end: Offset) -> list[AbortMarker]:
+        """Like `find`, with the offsets of their markers."""
         found: list[AbortMarker] = []
         for position in range(max(bisect_right(self._indexes, start, key=_base_offset) - 1, 0), len(self._indexes)):
             count = len(found)
@@ -92,7 +96,7 @@ class AbortedTransactions:
             if is_last:
                 break
         found.sort(key=attrgetter("first_offset"))
-        return [AbortedTransaction(each.producer_id, each.first_offset) for each in found]
+        return found
 
     def sources(self) -> list[IndexSource]:
         """Returns the files, which hold every entry now. :raises OSError: the disk failed."""

@@ -36,6 +36,7 @@ _DISTANCE_BATCHES: Final = 5_000
 """A snapshot is also due after this many batches, however small, because each header takes microseconds to read."""
 _WEIGHT: Final = 500
 """The distance is at least this many times a snapshot's size: with thousands of producers, one takes milliseconds."""
+_STEP_BYTES: Final = 2 << 20
 _WITHIN_MAX: Final = 16
 """The most extra snapshots in the active segment. A roll has to rename them all while an append waits."""
 
@@ -269,6 +270,40 @@ class ProducerSnapshots:
 
 def _scan(segment: Segment, end_offset: int | None) -> SegmentScan:
     return SegmentScan(segment.pread, segment.size, base_offset=segment.base_offset, end_offset=end_offset, gaps=True)
+
+
+def replay_up_to(states: ProducerStates, segments: list[Segment], offset: int) -> Iterator[DamagedRange | None]:
+    """Brings `states` to `offset`. Yields the damage on the way, and None whenever other work should get its turn."""
+    work_bytes = 0
+    for segment in segments:
+        if states.end_offset >= offset:
+            break
+        scan = _scan(segment, None)
+        for item in scan.run(segment.position_before(states.end_offset)):
+            if isinstance(item, DamagedRange):
+                if item.end_offset > states.end_offset and item.first_offset < offset:
+                    yield item
+                continue
+            position, header = item
+            if header.next_offset > offset:
+                break
+            if header.base_offset >= states.end_offset:
+                record_batch(states, scan.read, position, header)
+            if (work_bytes := work_bytes + header.size_bytes + _DISTANCE_BYTES // _DISTANCE_BATCHES) > _STEP_BYTES:
+                work_bytes = 0
+                yield None
+    states.end_offset = offset
+
+
+def record_batch(
+    states: ProducerStates, pread: Callable[[int, int], bytes], position: int, header: RecordBatchHeader
+) -> None:
+    """Brings `states` to the end of the next batch, whether or not that has a producer."""
+    if header.base_offset != states.end_offset or lacks_records(header):
+        states.batch_missing()
+    if header.producer_id >= 0:
+        replay_batch(states, pread, position, header)
+    states.end_offset = header.next_offset
 
 
 def replay_batch(

@@ -458,7 +458,10 @@ class LeaderSession:
         if partition.log.log_start_offset:
             _fill_log_start(data, partition)
         data.high_watermark = partition.high_watermark if leader is None else leader.state.high_watermark
-        found = self._refusal(partition, position) or _error_or_divergence(partition, position, self.broker_id)
+        found: ErrorCode | EpochEndOffset | None = self._refusal(partition, position)
+        if found is None and partition.tiered_start is not None:
+            found = _skip_history(data, partition, position)
+        found = found or _error_or_divergence(partition, position, self.broker_id)
         if isinstance(found, ErrorCode):
             data.error_code = found
             return b""
@@ -517,6 +520,29 @@ def _fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
     data.log_start_offset = log.log_start_offset
     data.explained_to = min(log.state.explained_to, log.log_start_offset)
     data.due_ms = log.state.due_ms
+
+
+def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Position) -> ErrorCode | None:
+    """Has a follower that must begin anew do so where the bucket ends (KIP-1023).
+
+    It gets the producers' state from this leader, so that this works while the bucket is down.
+    """
+    leader, log, end_offset = partition.leader, partition.log, partition.remote.end_offset
+    is_empty = position.log_start_offset == position.fetch_offset
+    if leader is None or partition.history is None or not (is_empty or position.fetch_offset < log.log_start_offset):
+        return None
+    if not partition.remote.newest or end_offset < max(position.fetch_offset, log.log_start_offset):
+        return None
+    known = leader.uploaded_producers
+    if known is None or known[0] != end_offset:
+        leader.wants_producers = True
+        return ErrorCode.OFFSET_NOT_AVAILABLE if position.fetch_offset < end_offset else None
+    data.producers = known[1]
+    if position.fetch_offset == end_offset:
+        return None
+    data.log_start_offset = data.explained_to = end_offset
+    data.due_ms = 0
+    return ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 def _is_damaged_at(partition: Partition, offset: int) -> bool:

@@ -38,6 +38,7 @@ from klamm.controller.raft.quorum_folder import format_new
 from klamm.controller.server import ControllerServer
 from simulator.damage.injector import Injector
 from simulator.ledger import Ledger
+from simulator.machine.bucket import SimulatedBucket
 from simulator.machine.grpc_channel import SimulatedChannel
 from simulator.machine.grpc_server import SimulatedServer
 from simulator.machine.loop import SimulatedLoop
@@ -264,6 +265,7 @@ class ClusterWorld:
         self.clients: Callable[[], list[Process]] = list
         self.tasks: list[asyncio.Task[Any]] = []
         self.broker_properties = {"offsets.topic.num.partitions": "2", "transaction.state.log.num.partitions": "1"}
+        self.bucket = SimulatedBucket()
         self.controller_settings: dict[str, str] = {}
         self.controllers = {number: ControllerNode(self, number) for number in range(1, controllers + 1)}
         self.brokers = {number: BrokerNode(self, number) for number in range(1, brokers + 1)}
@@ -445,6 +447,7 @@ def _grpc(world: ClusterWorld) -> Iterator[None]:
     with (
         patch.object(grpc.aio, "insecure_channel", channel),
         patch.object(grpc.aio, "server", server),
+        patch("klamm.broker.bucket.bucket.open_store", lambda *_: world.bucket),
         patch("klamm.cluster.process.held_port.socket", SocketModule(world.network)),
         patch.object(ConnectionWatch, "run", lambda *_: asyncio.Event().wait()),  # it looks at the real process
     ):

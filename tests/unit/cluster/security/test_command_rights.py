@@ -148,6 +148,7 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         "allocate_producer_ids",
         "replica_failed",
         "replica_conflict",
+        "commit_remote_log",
         "complete_reassignments",
         "broker_file",
         "controller_file",

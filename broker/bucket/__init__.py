@@ -1,0 +1,1 @@
+"""The bucket: its stores, the format of its objects, and how a partition's history is read from them (KIP-405)."""

@@ -1,0 +1,23 @@
+"""The settings of a broker's bucket."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ...cluster.settings.node_config import parse_int, parse_text
+from ...cluster.settings.setting import setting
+
+
+@dataclass(frozen=True, slots=True)
+class BucketConfig:
+    """A broker has a bucket if `url` is set."""
+
+    url: str | None = setting(
+        "remote.log.storage.url", None, parse_text, "The bucket that keeps a copy of all topics: `file:///path`."
+    )
+    task_interval_ms: int = setting(
+        "remote.log.manager.task.interval.ms",
+        1_000,
+        parse_int(minimum=1),
+        "How often the broker looks for records that it must upload.",
+    )

@@ -1,0 +1,206 @@
+"""Reads the part of a partition that is in the bucket.
+
+No read waits. If it needs something that is not in memory, it begins the download and raises `Downloading`. A block
+that cannot be read is an error, and never a gap (rule 39).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from bisect import bisect_left, bisect_right
+from collections import deque
+from collections.abc import Callable
+from itertools import islice, takewhile
+from typing import Final
+
+from ...cluster.clock import Clock
+from ...proto.bucket_pb2 import RemoteLogRecord
+from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, LeaderEpoch, Offset, ProducerId
+from ...proto.records.batch import parse_header
+from ..log.errors import LargeBatchError
+from ..log.producers.open_transactions import AbortedTransaction
+from ..log.segments.batch_time import FindFirst, TimedOffset
+from .downloads import RETRY_MS, Batches, Downloads
+from .object_list import ObjectList
+from .objects import Block
+from .store import BucketError, Downloading, Store, UnreadableObjectError
+
+logger = logging.getLogger(__name__)
+
+_AHEAD_BYTES: Final = 16 << 20
+_AHEAD_BLOCKS_MAX: Final = 16
+_READERS_MAX: Final = 16
+_DAMAGED_MAX: Final = 100
+
+
+class History:
+    """One per replica. Its methods raise `Downloading` and `BucketError`."""
+
+    def __init__(
+        self,
+        record: Callable[[], RemoteLogRecord],
+        store: Store,
+        downloads: Downloads,
+        clock: Clock,
+        wake: Callable[[], None],
+    ) -> None:
+        """`record` returns what the metadata say now. `wake` is called when a download has ended that a read needs."""
+        self._record = record
+        self._store = store
+        self._downloads = downloads
+        self._clock = clock
+        self._wake = wake
+        self._list: ObjectList | None = None
+        self._continued_at: deque[int] = deque(maxlen=_READERS_MAX)  # where the last reads have ended
+        self._retry_ms = 0
+        self.loading: asyncio.Task[None] | None = None
+        self.list_error: BucketError | None = None  # of the last attempt to load it
+        self.damaged: Final[dict[Block, str]] = {}
+
+    # --- the list --------------------------------------------------------------------------------------------
+
+    @property
+    def known_list(self) -> ObjectList | None:
+        """The current list, if it needs no download."""
+        record = self._record()
+        if self._list is None or self._list.record is not record:
+            if (found := ObjectList.without_reading(record, self._list)) is None:
+                return None
+            self._take(found)
+        return self._list
+
+    def object_list(self) -> ObjectList:
+        if (found := self.known_list) is not None:
+            return found
+        if self.loading is None:
+            if self.list_error is not None and self._clock.monotonic_ms() < self._retry_ms:
+                raise self.list_error.with_traceback(None)
+            self.loading = asyncio.create_task(self._load(), name="object-list")
+        raise Downloading(self.loading)
+
+    async def _load(self) -> None:
+        try:
+            self._take(await ObjectList.load(self._store, self._record(), self._list))
+        except BucketError as error:
+            self.list_error, self._retry_ms = error, self._clock.monotonic_ms() + RETRY_MS
+        finally:
+            self.loading = None
+            self._wake()
+
+    def _take(self, found: ObjectList) -> None:
+        self._list, self.list_error = found, None
+        for block in [each for each in self.damaged if not found.has(each)]:
+            del self.damaged[block]
+
+    # --- records ---------------------------------------------------------------------------------------------
+
+    def read(
+        self, offset: int, *, max_bytes: int, end_offset: int, min_one_batch: bool, large_bytes_max: int
+    ) -> tuple[bytes, list[AbortedTransaction]]:
+        """Like `PartitionLog.view`. It also returns the aborted transactions, which come from the same block.
+
+        :raises LargeBatchError: as `PartitionLog.view`.
+        """
+        blocks = self.object_list().blocks_from(offset)
+        if (block := next(blocks, None)) is None:
+            raise BucketError(f"offset {offset} is neither on the disk nor in the bucket; see klamm status")
+        try:
+            found = self._batches(block)
+        finally:
+            if offset in self._continued_at:  # otherwise the reader may only want a sample
+                ahead_bytes = 0
+                for each in islice(blocks, _AHEAD_BLOCKS_MAX):
+                    ahead_bytes += each.records_bytes
+                    if not self._downloads.read_ahead(each, self.note) or ahead_bytes >= _AHEAD_BYTES:
+                        break
+        positions, first = found.positions, bisect_right(found.next_offsets, offset)
+        last = max(bisect_right(positions, positions[first] + max_bytes) - 1, first + min_one_batch)
+        last = min(last, bisect_right(found.next_offsets, end_offset))
+        if last <= first:
+            return b"", []
+        if positions[last] - positions[first] > max(max_bytes, large_bytes_max, USUAL_BATCH_BYTES_MAX):
+            raise LargeBatchError
+        next_offset, aborts = found.next_offsets[last - 1], found.aborts
+        found.is_drained = next_offset == block.end_offset
+        self._continued_at.append(next_offset)
+        begun = bisect_left(aborts.first_offsets, next_offset)
+        aborted = [
+            AbortedTransaction(ProducerId(aborts.producer_ids[index]), Offset(aborts.first_offsets[index]))
+            for index in range(begun)
+            if aborts.marker_offsets[index] >= offset
+        ]
+        return found.data[positions[first] : positions[last]], aborted
+
+    def _batches(self, block: Block) -> Batches:
+        try:
+            return self._downloads.get(block, self.note)
+        except Downloading as downloading:
+            downloading.task.remove_done_callback(self._arrived)
+            downloading.task.add_done_callback(self._arrived)
+            raise
+
+    def _arrived(self, _: object) -> None:
+        self._wake()
+
+    def note(self, block: Block, error: BucketError | None) -> None:
+        """Takes the outcome of a block's download."""
+        if error is None:
+            self.damaged.pop(block, None)
+        elif isinstance(error, UnreadableObjectError) and block not in self.damaged:
+            listed = self.known_list
+            if len(self.damaged) < _DAMAGED_MAX and (listed is None or listed.has(block)):
+                logger.error("object_unreadable error=%s", error)
+                self.damaged[block] = str(error)
+
+    # --- look-ups --------------------------------------------------------------------------------------------
+
+    def offset_for_timestamp(self, timestamp_ms: int, below: int, find_first: FindFirst) -> TimedOffset | None:
+        """Like `PartitionLog.offset_for_timestamp`, in the blocks that begin below an offset."""
+        start = self._record().start_offset
+        for block in self._blocks(below):
+            if block.max_timestamp >= timestamp_ms:
+                found = self._batches(block)
+                for index in range(bisect_right(found.next_offsets, start), len(found.timestamps)):
+                    if found.timestamps[index] >= timestamp_ms:
+                        batch = memoryview(found.data)[found.positions[index] : found.positions[index + 1]]
+                        if record := find_first(parse_header(batch), batch.tobytes, timestamp_ms, start):
+                            return record
+        return None
+
+    def max_timestamp(self, below: int, find_first: FindFirst) -> TimedOffset | None:
+        """Like `PartitionLog.max_timestamp`, in the blocks that begin below an offset."""
+        start, newest = self._record().start_offset, 0
+        for block in self._blocks(below):
+            if block.base_offset >= start:
+                newest = max(newest, block.max_timestamp)
+            else:  # its newest record may be deleted
+                found = self._batches(block)
+                newest = max(found.timestamps[bisect_right(found.next_offsets, start) + 1 :], default=0)
+        record = None
+        while newer := self.offset_for_timestamp(max(newest, 0), below, find_first):  # the start may be within a batch
+            record, newest = newer, newer[0] + 1
+        return record
+
+    def _blocks(self, below: int) -> takewhile[Block]:
+        listed = self.object_list()
+        if listed.record.end_offset < below:
+            raise BucketError("some records are neither on the disk nor in the bucket; see klamm status")
+        return takewhile(lambda each: each.base_offset < below, listed.blocks_from(listed.record.start_offset))
+
+    def epoch_for_offset(self, offset: int) -> LeaderEpoch | None:
+        """Returns None if that would need a download."""
+        block = None if (listed := self.known_list) is None else next(listed.blocks_from(offset), None)
+        return None if block is None else LeaderEpoch(block.leader_epoch)
+
+    def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch, Offset] | None:
+        """Like `EpochCache.end_offset_for`. Returns None if that would need a download, or the epoch ends on disk."""
+        if (listed := self.known_list) is None or not listed.objects:
+            return None
+        index = bisect_right(listed.objects, int(epoch), key=lambda each: each.blocks[0].leader_epoch)
+        start, found = listed.record.start_offset, epoch
+        for block in listed.blocks_from(max(start, listed.objects[max(index - 1, 0)].base_offset)):
+            if block.leader_epoch > epoch:
+                return found, Offset(max(block.base_offset, start))
+            found = LeaderEpoch(block.leader_epoch)
+        return None

@@ -1,0 +1,155 @@
+"""The names and the format of the objects that hold a partition's records. Pure.
+
+    CLUSTER/logs/TOPIC_ID/PARTITION/BASE_OFFSET-END_OFFSET-GENERATION-RANDOM
+
+An object is a row of blocks, then an `ObjectFooter`, then the footer's length and CRC-32C (`bucket.proto`). The list of
+a partition's objects has the place and the checksum of each block, so a read needs a single ranged get. That checksum
+also covers offsets and epochs, which the CRC of a batch does not.
+
+The random part makes each attempt a new object: a put without an answer may have happened.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from crc32c import crc32c
+
+from ...proto.bucket_pb2 import BlockAborts, ObjectFooter, RemoteObject
+from ...proto.identifiers import TopicId, TopicIdPartition
+from ...proto.records.batch import Buffer
+from ..log.producers.open_transactions import AbortMarker
+from .store import DamagedObjectError
+
+LOGS: Final = "logs/"
+BLOCK_BYTES: Final = 4 << 20
+OBJECT_BYTES: Final = 32 << 20
+BLOCKS_MAX: Final = 16
+"""In one object. The controllers keep the entries of two objects, which must stay small."""
+EARLIER_MAX: Final = 256
+"""How many earlier objects a footer names."""
+TRAILER: Final = struct.Struct(">II")
+_KEY: Final = re.compile(rf"[^/]+/{LOGS}([0-9a-f]{{32}})/(\d+)/(\d+)-(\d+)-(\d+)-[0-9a-f]+")
+
+
+class Name(NamedTuple):
+    """What the key of an object says. `generation` is that of the record which was meant to list it."""
+
+    partition: TopicIdPartition
+    base_offset: int
+    end_offset: int
+    generation: int
+
+    def key(self, prefix: str, random_part: bytes) -> str:
+        offsets = f"{self.base_offset:020}-{self.end_offset:020}"
+        return f"{folder_of(prefix, self.partition)}{offsets}-{self.generation}-{random_part.hex()}"
+
+    @classmethod
+    def of(cls, key: str) -> Name | None:
+        """Returns None if the key has another form."""
+        if (found := _KEY.fullmatch(key)) is None:
+            return None
+        partition, *numbers = map(int, found.groups()[1:])
+        return cls(TopicIdPartition(TopicId(found[1]), partition), *numbers)
+
+
+def folder_of(prefix: str, partition: TopicIdPartition) -> str:
+    """Returns what the keys of a partition's objects begin with."""
+    return f"{prefix}{LOGS}{partition.topic_id.hex}/{partition.partition}/"
+
+
+class Block(NamedTuple):
+    """A `RemoteBlock` with its place. Its first batch may begin before `base_offset`, or after it."""
+
+    key: str
+    position: int
+    base_offset: int
+    end_offset: int
+    records_bytes: int
+    size_bytes: int
+    crc: int
+    max_timestamp: int
+    leader_epoch: int
+
+    def check(self, data: Buffer) -> None:
+        """:raises DamagedObjectError: these are not its bytes."""
+        if len(data) != self.size_bytes or crc32c(data) != self.crc:
+            flaw = "is cut short" if len(data) < self.size_bytes else "fails its checksum"
+            raise DamagedObjectError(f"{self.key} {flaw} at offsets {self.base_offset} to {self.end_offset - 1}")
+
+
+def blocks_of(entry: RemoteObject) -> Iterator[Block]:
+    position, offset = 0, entry.base_offset
+    for each in entry.blocks:
+        sizes = each.records_bytes, each.size_bytes
+        yield Block(
+            entry.key, position, offset, each.end_offset, *sizes, each.crc, each.max_timestamp, each.leader_epoch
+        )
+        position, offset = position + each.size_bytes, each.end_offset
+
+
+def end_of(entry: RemoteObject) -> int:
+    return entry.blocks[-1].end_offset
+
+
+def records_bytes_of(entry: RemoteObject) -> int:
+    return sum(each.records_bytes for each in entry.blocks)
+
+
+def decode_footer(key: str, data: bytes) -> ObjectFooter:
+    """`data` is the end of an object, with all of its footer. :raises DamagedObjectError: it fails its checksum."""
+    length, crc = TRAILER.unpack(data[-TRAILER.size :].rjust(TRAILER.size, b"\0"))
+    body = data[-TRAILER.size - length : -TRAILER.size]
+    if not 0 < len(body) == length or crc32c(body) != crc or (footer := ObjectFooter.FromString(body)).entry.key != key:
+        raise DamagedObjectError(f"the footer of {key} is damaged")
+    return footer
+
+
+class ObjectWriter:
+    """Builds one object. Add batches to `data`, and end each block."""
+
+    def __init__(self, base_offset: int, now_ms: int) -> None:
+        self.data = bytearray()
+        self.entry = RemoteObject(base_offset=base_offset, created_ms=now_ms)
+        self.end_offset = base_offset  # of the blocks that were ended
+        self._position = 0
+
+    @property
+    def open_bytes(self) -> int:
+        """The size of the block that is not ended yet."""
+        return len(self.data) - self._position
+
+    @property
+    def is_full(self) -> bool:
+        return self._position >= OBJECT_BYTES or len(self.entry.blocks) >= BLOCKS_MAX
+
+    def end_block(self, end_offset: int, max_timestamp: int, leader_epoch: int, aborted: Iterable[AbortMarker]) -> None:
+        records_bytes, aborts = self.open_bytes, BlockAborts()
+        for each in aborted:
+            aborts.producer_ids.append(each.producer_id)
+            aborts.first_offsets.append(each.first_offset)
+            aborts.marker_offsets.append(each.offset)
+        self.data += aborts.SerializeToString()
+        with memoryview(self.data) as view:
+            crc = crc32c(view[self._position :])
+        self.entry.blocks.add(
+            end_offset=end_offset,
+            records_bytes=records_bytes,
+            size_bytes=self.open_bytes,
+            crc=crc,
+            max_timestamp=max_timestamp,
+            leader_epoch=leader_epoch,
+        )
+        self._position, self.end_offset = len(self.data), end_offset
+
+    def finish(self, key: str, earlier: list[RemoteObject], footer: ObjectFooter) -> None:
+        """Adds the footer, which names this object and those before it. `data` and `entry` are then complete."""
+        self.entry.key = key
+        footer.entry.CopyFrom(self.entry)
+        footer.earlier.extend(earlier[-EARLIER_MAX:])
+        body = footer.SerializeToString()
+        self.data += body + TRAILER.pack(len(body), crc32c(body))
+        self.entry.size_bytes = len(self.data)

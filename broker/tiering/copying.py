@@ -1,0 +1,73 @@
+"""Reads a leader's log into objects. Other requests are served between two reads."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from ...proto.identifiers import Offset
+from ...proto.records.batch import batches
+from ..bucket.objects import BLOCK_BYTES, ObjectWriter
+from ..log.copy_source import abort_markers
+from ..log.partition_log import PartitionLog
+from ..log.producers.producer_snapshots import record_batch
+from ..log.producers.producer_state import ProducerStates
+
+_READ_BYTES: Final = 512 << 10
+
+
+async def fill_object(
+    writer: ObjectWriter, log: PartitionLog, end_offset: int, producers: ProducerStates, check: Callable[[], None]
+) -> None:
+    """Adds batches until the object is full, or the segment or `end_offset` is reached. They must be stable.
+
+    `producers` follows the batches. `check` is called before each read, and raises if the copy must not go on.
+
+    :raises KafkaError: the log cannot be read there.
+    """
+    offset, epoch, newest = writer.end_offset, -1, -1
+    if (segment := log.segments.containing(offset)) is not log.segments.active:
+        end_offset = min(end_offset, log.segments.end_of(segment))
+
+    def read_again(position: int, size: int) -> bytes:
+        return bytes(data[position : position + size])
+
+    def end_block() -> None:
+        nonlocal newest
+        if writer.open_bytes:
+            writer.end_block(offset, newest, epoch, abort_markers(log, writer.end_offset, offset))
+            newest = -1
+
+    while offset < end_offset and not writer.is_full:
+        check()
+        data = memoryview(log.view(Offset(offset), max_bytes=_READ_BYTES, end_offset=Offset(end_offset)))
+        if not data:
+            break
+        if log.damage.any:
+            log.damage.check_outcomes(data)
+        taken = 0
+        for position, header in batches(data):
+            if position and header.partition_leader_epoch != epoch:
+                break
+            if header.partition_leader_epoch != epoch:
+                end_block()
+            if writer.is_full:
+                break
+            record_batch(producers, read_again, position, header)
+            taken, offset, epoch = position + header.size_bytes, header.next_offset, header.partition_leader_epoch
+            newest = max(newest, header.newest_timestamp)
+        writer.data += data[:taken]
+        if writer.open_bytes >= BLOCK_BYTES:
+            end_block()
+        await asyncio.sleep(0)
+    check()
+    end_block()
+
+
+def encode_producers(producers: ProducerStates, log: PartitionLog) -> bytes:
+    """Returns a snapshot without the producers that have expired in the log."""
+    for producer_id in tuple(producers):
+        if log.producer_states.get(producer_id) is None and producers.open_transaction(producer_id) is None:
+            producers.forget(producer_id)
+    return producers.encode()

@@ -1,0 +1,257 @@
+"""Runs a broker's work on its bucket, and reports what is wrong with it. Nothing else in the broker waits for that."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Coroutine, Hashable
+from random import Random
+from typing import Any, Final
+
+from ...cluster.clock import Clock
+from ...cluster.recovery import Recovery
+from ...cluster.remote_log import starting_at
+from ...proto.bucket_pb2 import RemoteLogRecord
+from ...proto.command_pb2 import Command, CommitRemoteLogCommand
+from ...proto.errors import ErrorCode, KafkaStorageError
+from ...proto.identifiers import NONE_ID, BrokerEpoch, Offset
+from ...transport.cancellation import end_tasks
+from ..bucket.bucket import Bucket
+from ..bucket.config import BucketConfig
+from ..bucket.downloads import Downloads
+from ..bucket.history import History
+from ..bucket.objects import blocks_of
+from ..bucket.store import BucketError, UnreadableObjectError
+from ..membership.metadata_follower import MetadataFollower
+from ..replication.leader_replica import LeaderReplica
+from ..replication.partition import Partition
+from ..replication.problems import ProblemKind
+from ..replication.replica_manager import ReplicaManager
+from ..replication.streams.command_sender import Submit
+from .sweep import sweep
+from .uploader import Uploader
+
+logger = logging.getLogger(__name__)
+
+BEHIND_MS_MAX: Final = 30_000
+"""Uploads that fail for this long are a fault. So are slow ones, after `SLOW_MS_MAX`."""
+SLOW_MS_MAX: Final = 300_000
+_REVIEW_MS_MAX: Final = 30_000
+_SWEEP_MS_MAX: Final = 3_600_000
+"""A put may land after the sweep that would have deleted it."""
+_SCRUB_MS: Final = 60_000
+_METADATA_WAIT_MS: Final = 10_000
+_COMMIT_ATTEMPTS: Final = 3
+
+
+class Tiering:
+    """One per broker that has a bucket. Create it before the first metadata are applied."""
+
+    def __init__(
+        self,
+        bucket: Bucket,
+        config: BucketConfig,
+        *,
+        replicas: ReplicaManager,
+        metadata: MetadataFollower,
+        broker_epoch: Callable[[], BrokerEpoch],
+        submit: Submit,
+        clock: Clock,
+        retention_check_interval_ms: int,
+        on_fatal: Callable[[Exception], None],
+    ) -> None:
+        self.bucket = bucket
+        self.clock = clock
+        self.downloads: Final = Downloads(bucket, clock)
+        self.uploaders: Final[dict[Partition, Uploader]] = {}
+        # An upload holds its object twice: as it was sent, and as it was read back.
+        self.small_uploads, self.large_uploads = asyncio.Semaphore(8), asyncio.Semaphore(2)
+        self._config = config
+        self._partitions = replicas.partitions
+        self._metadata = metadata
+        self._broker_epoch = broker_epoch
+        self._submit = submit
+        self._on_fatal = on_fatal
+        self._random = Random(os.urandom(8))
+        self._review_interval_ms = min(retention_check_interval_ms, _REVIEW_MS_MAX)
+        self._tasks: dict[Hashable, asyncio.Task[None]] = {}
+        self._review_ms = 0
+        self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
+        self._swept: tuple[object, int] = (None, 0)  # the records that the last sweep went by, and when it began
+        self._partitions.on_created = self._give_history
+        replicas.commit_start = self._commit_start
+
+    @property
+    def recovery(self) -> Recovery:
+        return self._partitions.image.recovery
+
+    def _give_history(self, partition: Partition) -> None:
+        partition.history = History(
+            lambda: partition.remote, self.bucket, self.downloads, self.clock, partition.wake_fetches
+        )
+
+    def start(self) -> None:
+        self._start("tick", self._keep_ticking)
+
+    async def stop(self) -> None:
+        histories = [each.history for each in self._partitions.by_key.values() if each.history is not None]
+        await end_tasks(*self._tasks.values(), *(each.loading for each in histories))
+        await self.downloads.close()
+
+    def _start(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Runs `work` in the background, unless that with this key is still running."""
+
+        def ended(task: asyncio.Task[None]) -> None:
+            del self._tasks[key]
+            if not task.cancelled() and isinstance(error := task.exception(), Exception):
+                self._on_fatal(error)
+
+        if key not in self._tasks:
+            self._tasks[key] = asyncio.create_task(work(), name="tiering")
+            self._tasks[key].add_done_callback(ended)
+
+    async def _keep_ticking(self) -> None:
+        while True:
+            self.tick()
+            await asyncio.sleep(self._config.task_interval_ms / 1000)
+
+    def tick(self) -> None:
+        """Starts the work that is due."""
+        now_ms = self.clock.monotonic_ms()
+        if is_review := now_ms >= self._review_ms:
+            self._review_ms = now_ms + self._review_interval_ms
+            self._start("sweep", self._sweep)
+        if now_ms >= self._scrub_ms:
+            self._scrub_ms = now_ms + _SCRUB_MS
+            self._start("scrub", self.scrub)
+        for partition in [each for each, uploader in self.uploaders.items() if each.leader is not uploader.leader]:
+            del self.uploaders[partition]
+        for partition in self._partitions.by_key.values():
+            assert partition.history is not None
+            self._report_damage(partition, partition.history)
+            if partition.leader is not None:
+                self._lead(partition, partition.leader, partition.history, is_review)
+        self._report_backlog(now_ms)
+        self.downloads.forget_unused()
+
+    def _lead(self, partition: Partition, leader: LeaderReplica, history: History, is_review: bool) -> None:
+        if (uploader := self.uploaders.get(partition)) is None:
+            uploader = self.uploaders[partition] = Uploader(self, partition, leader, history)
+        uploader.is_review_due |= is_review
+        if uploader.has_work():
+            self._start(uploader, uploader.run)
+        if leader.wants_producers:
+            self._start(leader, uploader.prepare_producers)
+        if (start := min(partition.start_offset, partition.high_watermark)) > partition.log.log_start_offset:
+            try:
+                leader.advance_log_start_to(start)
+            except KafkaStorageError as error:
+                partition.suspend(error)
+
+    # --- the controllers -------------------------------------------------------------------------------------
+
+    async def commit(
+        self, partition: Partition, leader: LeaderReplica, old: RemoteLogRecord, new: RemoteLogRecord
+    ) -> ErrorCode:
+        """Has the controllers replace `old` by `new`, and waits until this broker's metadata show their answer."""
+        command = CommitRemoteLogCommand(
+            broker_id=self._partitions.broker_id,
+            broker_epoch=self._broker_epoch(),
+            leader_epoch=leader.leader_epoch,
+            replaces_generation=old.generation,
+            record=new,
+        )
+        command.record.topic_id, command.record.partition = partition.key
+        command.record.recovery_offset = self.recovery.offset
+        response = await self._submit(Command(commit_remote_log=command))
+        if not await self._metadata.wait_for(response.metadata_end_offset, _METADATA_WAIT_MS):
+            return ErrorCode.REQUEST_TIMED_OUT
+        return ErrorCode.of(response.error_code)
+
+    async def _commit_start(self, partition: Partition, offset: Offset) -> ErrorCode:
+        """For DeleteRecords. It needs nothing from the bucket."""
+        for _ in range(_COMMIT_ATTEMPTS):  # an upload may come first
+            if partition.leader is None:
+                return ErrorCode.NOT_LEADER_OR_FOLLOWER
+            if (old := partition.remote).recovery_offset != self.recovery.offset:
+                return ErrorCode.KAFKA_STORAGE_ERROR  # its uploader must first look for objects that were forgotten
+            error_code = await self.commit(partition, partition.leader, old, starting_at(old, offset))
+            if error_code is not ErrorCode.INVALID_UPDATE_VERSION:
+                break
+        if error_code is ErrorCode.FENCED_LEADER_EPOCH:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        return ErrorCode.REQUEST_TIMED_OUT if error_code else ErrorCode.NONE
+
+    # --- the whole bucket ------------------------------------------------------------------------------------
+
+    async def _sweep(self) -> None:
+        image, now_ms = self._metadata.image, self.clock.monotonic_ms()
+        if min(filter(image.is_active, image.brokers), default=None) != self._partitions.broker_id:
+            return
+        if image.remote_logs is not self._swept[0] or now_ms - self._swept[1] >= _SWEEP_MS_MAX:
+            try:
+                if count := await sweep(self.bucket, image):
+                    logger.info("objects_deleted count=%d", count)
+                self._swept = image.remote_logs, now_ms
+            except BucketError as error:
+                logger.info("sweep_failed error=%s", error)
+
+    async def scrub(self) -> None:
+        """Checks a random block, and one that was damaged: somebody may have put its object back."""
+        histories = [each.history for each in self._partitions.by_key.values() if each.history is not None]
+        lists = [(it, it.known_list) for each in self.uploaders if (it := each.history) is not None]
+        listed = [(history, known.objects) for history, known in lists if known is not None and known.objects]
+        damaged = [(history, block) for history in histories for block in history.damaged]
+        samples = [self._random.choice(damaged)] if damaged else []
+        if listed:
+            [(history, objects)] = self._random.choices(listed, [len(objects) for _, objects in listed])
+            samples.append((history, self._random.choice(tuple(blocks_of(self._random.choice(objects))))))
+        for history, block in samples:
+            try:
+                block.check(await self.bucket.get(block.key, block.position, block.position + block.size_bytes))
+                history.note(block, None)
+            except BucketError as error:
+                history.note(block, error)
+
+    # --- the status ------------------------------------------------------------------------------------------
+
+    def _report_damage(self, partition: Partition, history: History) -> None:
+        name, record, problems = partition.log.topic_partition, partition.remote, self._partitions.problems
+        end_offset: int = partition.log.log_start_offset
+        if history.known_list is None and isinstance(history.list_error, UnreadableObjectError):
+            first_offset, reason = record.start_offset, f"Its list of objects cannot be read: {history.list_error}"
+        elif history.damaged:
+            block = min(history.damaged, key=lambda each: each.base_offset)
+            first_offset, end_offset, reason = (
+                block.base_offset,
+                block.end_offset,
+                f"The object {history.damaged[block]}",
+            )
+        elif record.is_tiered and record.end_offset < end_offset and partition.leader is not None:
+            first_offset, reason = record.end_offset, "No object has these records"
+        else:
+            problems.clear(*name, ProblemKind.BUCKET_DAMAGED)
+            return
+        message = (
+            f"{reason}. The leader uploads the records again if its disk has them. If this lasts, put the object back "
+            f"from a copy of the bucket, or give up everything before offset {end_offset} with klamm topics trim."
+        )
+        problems.report(*name, ProblemKind.BUCKET_DAMAGED, message, first_offset=first_offset, end_offset=end_offset)
+
+    def _report_backlog(self, now_ms: int) -> None:
+        behind = [
+            each
+            for each in self.uploaders.values()
+            if each.behind_since_ms is not None
+            and now_ms - each.behind_since_ms >= (BEHIND_MS_MAX if each.error else SLOW_MS_MAX)
+        ]
+        if not behind:
+            self._partitions.problems.clear("", NONE_ID, ProblemKind.UPLOADS_BEHIND)
+            return
+        reason = next((each.error for each in behind if each.error), "the bucket is slower than the producers")
+        message = (
+            f"The uploads of {len(behind)} partitions are behind ({reason[:250]}). The disks keep these records beyond "
+            "their local retention, and refuse writes when they are full."
+        )
+        self._partitions.problems.report("", NONE_ID, ProblemKind.UPLOADS_BEHIND, message)

@@ -1,0 +1,324 @@
+"""Keeps the bucket's copy of one partition up to date, for one leadership.
+
+All that it knows about the bucket comes from the metadata. Each step reads the current record, uploads what is needed,
+and asks the controllers to replace exactly that record. If the answer is lost, the next step sees what has happened.
+
+    what it finds                                           what it commits
+    `klamm recover` has brought back older metadata         the objects that those do not know
+    the disk lacks records of the bucket (not tiered)       the objects that still fit, and new ones
+    a damaged object, whose records the disk has            the objects before it, and new ones
+    a compacted log of half the size of its objects         new objects for all of it
+    remote.storage.enable was set                           the tiered flag, with the disk's start
+    retention or DeleteRecords has deleted records          a later start
+    records that are due (`rules.py`)                       one more object
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Sequence
+from typing import Final, Protocol
+
+from ...cluster.clock import Clock
+from ...cluster.confirmed_clock import confirmed_wall_ms
+from ...cluster.recovery import Recovery
+from ...cluster.remote_log import following
+from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
+from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
+from ...proto.identifiers import Offset
+from ..bucket.bucket import Bucket
+from ..bucket.history import History
+from ..bucket.object_list import read_unlisted_footer
+from ..bucket.objects import BLOCK_BYTES, Name, ObjectWriter, end_of, folder_of, records_bytes_of
+from ..bucket.store import BucketError, DamagedObjectError, Downloading, UnreadableObjectError
+from ..log.copy_source import LogChangedError, position_of, producers_at
+from ..log.producers.producer_state import ProducerStates
+from ..log.retention import SegmentAge
+from ..replication.leader_replica import LeaderReplica
+from ..replication.partition import Partition
+from .copying import encode_producers, fill_object
+from .rules import Backlog, is_upload_due, retained_from
+
+logger = logging.getLogger(__name__)
+
+_RETRY_MS: Final = 1_000
+_RETRY_MS_MAX: Final = 8_000
+
+
+class UploadHost(Protocol):
+    """The part of the broker that an uploader needs."""
+
+    bucket: Bucket
+    clock: Clock
+    small_uploads: asyncio.Semaphore
+    large_uploads: asyncio.Semaphore
+
+    @property
+    def recovery(self) -> Recovery: ...
+
+    async def commit(
+        self, partition: Partition, leader: LeaderReplica, old: RemoteLogRecord, new: RemoteLogRecord
+    ) -> ErrorCode:
+        """Returns once this broker's metadata show the outcome, or it is unknown."""
+
+
+class Uploader:
+    """Call `run` whenever `has_work` is true and it does not run."""
+
+    def __init__(self, host: UploadHost, partition: Partition, leader: LeaderReplica, history: History) -> None:
+        self._host = host
+        self._history = history
+        self._log = partition.log
+        self.partition: Final = partition
+        self.leader: Final = leader
+        self.is_review_due = True  # retention and the other rare reasons; they need the list of objects
+        self.is_flush_wanted = False  # upload all that is stable, however little it is
+        self.error = ""  # why the last step has failed
+        self.behind_since_ms: int | None = None  # monotonic; since then an upload was due all the time
+        self._waiting_since_ms: int | None = None  # wall time, so that a test can move it
+        self._position = (-1, 0)  # an offset, and where it is in its segment
+        self._failures = self._retry_ms = 0
+
+    # --- what is due -----------------------------------------------------------------------------------------
+
+    def has_work(self) -> bool:
+        """Reads nothing from the bucket."""
+        partition, now_ms = self.partition, self._host.clock.monotonic_ms()
+        recovery = self._host.recovery  # of a topic that has lost its settings, nobody knows if it is tiered
+        if partition.failure is not None or now_ms < self._retry_ms or partition.topic in recovery.unset_topics:
+            return False
+        if partition.remote.recovery_offset != recovery.offset:
+            return True
+        is_due = self._is_upload_due()
+        if not is_due:
+            self.behind_since_ms = None
+        elif self.behind_since_ms is None:
+            self.behind_since_ms = now_ms
+        if is_due or partition.config.tiered != partition.remote.is_tiered or not partition.continues_bucket:
+            return True
+        return self.is_review_due and (partition.remote.is_tiered or bool(partition.remote.newest))
+
+    def _is_upload_due(self) -> bool:
+        partition, log = self.partition, self._log
+        offset, stable_offset = max(partition.remote.end_offset, log.log_start_offset), partition.last_stable_offset
+        if partition.remote.is_tiered and partition.remote.end_offset < offset:
+            return True
+        if offset >= stable_offset or partition.config.remote_log_copy_disable:
+            self._waiting_since_ms, self.is_flush_wanted = None, False
+            return False
+        now_ms = self._host.clock.wall_ms()
+        self._waiting_since_ms = min(self._waiting_since_ms or now_ms, now_ms)
+        ends_segment = log.segments.containing(offset) is not log.segments.containing(stable_offset)
+        backlog = Backlog(self.backlog_bytes, now_ms - self._waiting_since_ms, ends_segment)
+        return self.is_flush_wanted or is_upload_due(partition.config, backlog)
+
+    @property
+    def backlog_bytes(self) -> int:
+        """The size of what is on the disk, and in none of the partition's objects."""
+        return sum(each.size_bytes for each in self._rest_on_disk())
+
+    def _rest_on_disk(self) -> list[SegmentAge]:
+        log = self._log
+        offset = max(self.partition.remote.end_offset, log.log_start_offset)
+        if offset >= log.log_end_offset:
+            return []
+        if self._position[0] != offset:
+            try:
+                self._position = offset, position_of(log, offset)
+            except KafkaStorageError:  # the upload reports it
+                return [SegmentAge(Offset(log.log_end_offset + 1), 0, -1, 0)]
+        segments = log.segments.from_offset(offset)
+        ends = [*(each.base_offset for each in segments[1:]), log.log_end_offset]
+        skipped = [min(self._position[1], segments[0].size)] + [0] * len(segments)
+        return [
+            SegmentAge(Offset(end), each.size - position, each.largest[0], each.modified_ms)
+            for each, end, position in zip(segments, ends, skipped, strict=False)
+        ]
+
+    # --- the steps -------------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Takes steps until nothing is left to do, or one fails."""
+        try:
+            while True:
+                async with self._host.large_uploads if self._is_large() else self._host.small_uploads:
+                    self._check()
+                    old = self.partition.remote
+                    new = await self._next_record(old)
+                if new is None:
+                    break
+                if error_code := await self._host.commit(self.partition, self.leader, old, new):
+                    raise LogChangedError(f"the controllers have answered {error_code.name}")
+            self.error, self._failures, self.is_review_due = "", 0, False
+        except KafkaError as error:
+            if isinstance(error, KafkaStorageError) and self.partition.leader is self.leader:
+                self.partition.suspend(error)
+            if not self.error and not isinstance(error, LogChangedError):
+                logger.warning("upload_failed partition=%s error=%s", self.partition, error)
+            self.error, self._failures = str(error), self._failures + 1
+            self._retry_ms = self._host.clock.monotonic_ms() + min(_RETRY_MS * self._failures, _RETRY_MS_MAX)
+
+    def _is_large(self) -> bool:
+        """An upper bound, because it limits the memory of the uploads."""
+        may_copy_again = self.is_review_due or self._history.damaged or self.partition.config.compacted
+        return (self._log.size_bytes if may_copy_again else self.backlog_bytes) > BLOCK_BYTES
+
+    def _check(self) -> None:
+        if self.partition.leader is not self.leader or self.partition.failure is not None or self._log.closed:
+            raise LogChangedError(f"this broker no longer leads {self.partition}")
+
+    async def _next_record(self, old: RemoteLogRecord) -> RemoteLogRecord | None:
+        partition, log = self.partition, self._log
+        if old.recovery_offset != self._host.recovery.offset:
+            return await self._adopt(old)
+        if old.is_tiered and old.end_offset < log.log_start_offset:
+            raise DamagedObjectError(f"offsets {old.end_offset} to {log.log_start_offset - 1} are in no object")
+        if partition.config.remote_log_copy_disable and not partition.config.tiered:
+            return (
+                None if partition.continues_bucket and not old.newest else self._record(old, [], log.log_start_offset)
+            )
+        objects = await self._objects(old)
+        self._check()
+        # A start that nothing explains is damage on this disk, and no reason to delete anything in the bucket.
+        start = old.start_offset if old.is_tiered else min(log.state.explained_to, log.log_start_offset)
+        kept = self._usable(objects or [], max(start, old.start_offset))
+        if objects is None or len(kept) < len(objects) or not partition.continues_bucket:
+            return await self._copy_again(old, kept)
+        if partition.config.tiered and not old.is_tiered:
+            new = self._record(old, objects, max(old.start_offset, log.log_start_offset))
+            new.is_tiered = True
+            return new
+        if old.is_tiered and self.is_review_due:
+            end = Offset(min(partition.high_watermark, log.damage.repairable_from()))
+            now_ms = confirmed_wall_ms(self._host.clock)
+            start = retained_from(partition.config, objects, self._rest_on_disk(), now_ms=now_ms, high_watermark=end)
+        new = self._record(old, objects, max(start, old.start_offset))
+        if new.size_bytes != old.size_bytes or (old.is_tiered and new.start_offset != old.start_offset):
+            return new
+        if not self._is_upload_due():
+            return None
+        if old.end_offset < log.log_start_offset or not objects:
+            return await self._copy(old, [], max(old.end_offset, log.log_start_offset))
+        return await self._copy(old, objects, new.start_offset)
+
+    async def _objects(self, old: RemoteLogRecord) -> list[RemoteObject] | None:
+        """Returns None if the list is lost, and the disk can replace all of it."""
+        while self.partition.remote is old:
+            try:
+                return self._history.object_list().objects
+            except Downloading as downloading:
+                await asyncio.wait([downloading.task])
+            except UnreadableObjectError:
+                if old.is_tiered and old.start_offset < self._log.log_start_offset:
+                    raise
+                return None
+        raise LogChangedError("the record has changed")
+
+    def _usable(self, objects: list[RemoteObject], start: int) -> list[RemoteObject]:
+        """Returns the first objects, up to one that must be uploaded again."""
+        partition, log = self.partition, self._log
+        if not objects or partition.config.remote_log_copy_disable:
+            return objects
+        if partition.config.compacted:
+            # Without a tombstone that the disk has dropped, a restore would bring its key back.
+            lacks_tombstones = log.state.removed_below > end_of(objects[-1])
+            if lacks_tombstones or sum(map(records_bytes_of, objects)) > 2 * log.size_bytes:
+                return []
+        damaged = {block.key for block in self._history.damaged}
+        for index, each in enumerate(objects) if damaged or not partition.continues_bucket else ():
+            is_on_disk = max(each.base_offset, start) >= log.log_start_offset
+            if (each.key in damaged and is_on_disk) or not partition.continues(
+                end_of(each), each.blocks[-1].leader_epoch
+            ):
+                return objects[:index]
+        return objects
+
+    async def _copy_again(self, old: RemoteLogRecord, kept: list[RemoteObject]) -> RemoteLogRecord:
+        """Replaces the objects after `kept` in one commit, so that the bucket has a complete list at all times."""
+        log, stable_offset = self._log, self.partition.last_stable_offset
+        if stable_offset < max(log.state.removed_below, old.end_offset if self.partition.continues_bucket else 0):
+            raise LogChangedError("the high watermark has not reached the end of the bucket yet")
+        if kept and end_of(kept[-1]) >= max(log.log_start_offset, log.state.removed_below):
+            return await self._copy(old, kept, old.start_offset, up_to=stable_offset)
+        start = max(old.start_offset, log.log_start_offset) if old.is_tiered else log.log_start_offset
+        return await self._copy(old, [], start, up_to=stable_offset)
+
+    async def _copy(
+        self, old: RemoteLogRecord, earlier: list[RemoteObject], start: int, *, up_to: int | None = None
+    ) -> RemoteLogRecord:
+        """Uploads the object after `earlier`, or as many as reach `up_to`. Returns the record that lists them."""
+        partition, log, host = self.partition, self._log, self._host
+        objects = [each for each in earlier if end_of(each) > start]
+        offset, stable_offset = end_of(objects[-1]) if objects else start, partition.last_stable_offset
+        removed_below, truncations = log.state.removed_below, log.truncations
+
+        def check() -> None:
+            self._check()
+            if log.truncations != truncations or log.state.removed_below > max(removed_below, offset):
+                raise LogChangedError(f"{partition} was compacted during its upload")
+
+        producers = await self._producers_at(offset)
+        while offset < stable_offset:
+            writer = ObjectWriter(offset, host.clock.wall_ms())
+            await fill_object(writer, log, stable_offset, producers, check)
+            if not writer.entry.blocks:
+                raise LogChangedError(f"{partition} has no stable batch at offset {offset}")
+            name = Name(partition.topic_id_partition, offset, writer.end_offset, old.generation + 1)
+            snapshot = encode_producers(producers, log)
+            footer = ObjectFooter(producers=snapshot, start_offset=start, is_tiered=old.is_tiered)
+            writer.finish(name.key(host.bucket.prefix, os.urandom(8)), objects, footer)
+            await host.bucket.put(writer.entry.key, writer.data)
+            if await host.bucket.get(writer.entry.key) != writer.data:  # some servers store what was damaged on its way
+                raise BucketError(f"{writer.entry.key} was not stored as it was sent")
+            objects.append(writer.entry)
+            offset, self.leader.uploaded_producers = writer.end_offset, (writer.end_offset, snapshot)
+            if offset >= (up_to or 0):
+                break
+        if offset >= stable_offset:
+            self._waiting_since_ms = self.behind_since_ms = None
+        return self._record(old, objects, start)
+
+    async def _producers_at(self, offset: int) -> ProducerStates:
+        known = self.leader.uploaded_producers
+        if known is not None and known[0] == offset:
+            return ProducerStates.decode(known[1], Offset(offset))
+        return await producers_at(self._log, offset)
+
+    async def prepare_producers(self) -> None:
+        """Computes what a new follower needs to begin where the bucket ends. It reads only the disk."""
+        offset, self.leader.wants_producers = self.partition.remote.end_offset, False
+        try:
+            self.leader.uploaded_producers = offset, encode_producers(await self._producers_at(offset), self._log)
+        except KafkaError as error:  # the follower asks again
+            logger.warning("producers_not_read partition=%s error=%s", self.partition, error)
+
+    async def _adopt(self, old: RemoteLogRecord) -> RemoteLogRecord:
+        """Recovered metadata may be older than the bucket. The newest object that fits then says what was listed."""
+        bucket, partition = self._host.bucket, self.partition
+        listing = bucket.list(folder_of(bucket.prefix, partition.topic_id_partition))
+        found = [(name, each) async for each in listing if (name := Name.of(each.key))]
+        for name, listed in sorted(found, key=lambda each: (each[0].generation, each[0].end_offset), reverse=True):
+            if name.generation <= old.generation or (old.is_tiered and name.end_offset < old.end_offset):
+                continue
+            try:
+                footer = await read_unlisted_footer(bucket, listed)
+            except UnreadableObjectError:
+                continue
+            if partition.continues(name.end_offset, footer.entry.blocks[-1].leader_epoch):
+                new = self._record(old, [*footer.earlier, footer.entry], max(old.start_offset, footer.start_offset))
+                new.generation = name.generation
+                new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)
+                logger.warning("objects_adopted partition=%s from=%d to=%d", partition, old.end_offset, new.end_offset)
+                return new
+        return following(old)
+
+    def _record(self, old: RemoteLogRecord, objects: Sequence[RemoteObject], start: int) -> RemoteLogRecord:
+        """Returns the record after `old` that lists what these objects have from `start` on."""
+        new, kept = following(old), [each for each in objects if end_of(each) > start]
+        new.start_offset, new.end_offset = start, end_of(kept[-1]) if kept else start
+        new.size_bytes = sum(each.size_bytes for each in kept)
+        del new.newest[:]
+        new.newest.extend(kept[-2:])
+        return new

@@ -1,0 +1,60 @@
+"""A partition's leader commits what the bucket has of it.
+
+The command counts only if its sender leads in that epoch, and has started from the current generation. An object's name
+has the generation that was meant to list it. So an object that is not listed, and whose generation is not above the
+committed one, can never be listed. Anybody may delete it, without asking a clock.
+"""
+
+from __future__ import annotations
+
+from ...cluster.image import MetadataImage
+from ...cluster.remote_log import following
+from ...proto.bucket_pb2 import RemoteLogRecord
+from ...proto.command_pb2 import CommandResponse, CommitRemoteLogCommand
+from ...proto.errors import ErrorCode
+from ...proto.identifiers import TopicId, TopicIdPartition
+from ...proto.metadata_pb2 import MetadataRecord
+from .brokers import broker_epoch_error
+from .result import ControllerResult, refused
+
+
+def decide_commit_remote_log(image: MetadataImage, command: CommitRemoteLogCommand) -> ControllerResult:
+    """Replaces the record of one partition."""
+    error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
+    if error is not None:
+        return refused(error.error_code, error.message)
+    new = command.record
+    topic_id = TopicId(bytes=new.topic_id) if len(new.topic_id) == 16 else None
+    partition = None if topic_id is None else image.partition(topic_id, new.partition)
+    if partition is None:
+        return refused(ErrorCode.UNKNOWN_TOPIC_ID)
+    if (partition.leader, partition.leader_epoch) != (command.broker_id, command.leader_epoch):
+        return refused(ErrorCode.FENCED_LEADER_EPOCH)
+    old = image.remote_log(partition.topic_id_partition)
+    if not old.generation == command.replaces_generation < new.generation:
+        return refused(ErrorCode.INVALID_UPDATE_VERSION)
+    if new.is_tiered and not image.topic_config(image.topic_names[partition.topic_id]).tiered:
+        return refused(ErrorCode.INVALID_UPDATE_VERSION, "the topic is not tiered")
+    loses_records = not new.is_tiered or new.start_offset < old.start_offset or new.end_offset < old.end_offset
+    if not _is_complete(new) or (old.is_tiered and loses_records):
+        return refused(ErrorCode.INVALID_REQUEST, "the offsets do not fit the objects, or the earlier record")
+    return ControllerResult((MetadataRecord(remote_log=new),), CommandResponse())
+
+
+def untiered_records(image: MetadataImage, topic_name: str) -> list[MetadataRecord]:
+    """Returns the records that end a topic's tiering. They must be committed with the setting that ends it, because
+    from then on the disks drop records without waiting for the bucket.
+    """
+    topic, records = image.topics[topic_name], []
+    for number in range(len(topic.partitions)):
+        if (old := image.remote_log(TopicIdPartition(topic.topic_id, number))).is_tiered:
+            records.append(MetadataRecord(remote_log=following(old)))
+            records[-1].remote_log.is_tiered = False
+    return records
+
+
+def _is_complete(record: RemoteLogRecord) -> bool:
+    if not record.newest:
+        return 0 <= record.start_offset == record.end_offset
+    has_blocks = all(each.blocks for each in record.newest)
+    return has_blocks and 0 <= record.start_offset < record.end_offset == record.newest[-1].blocks[-1].end_offset

@@ -1,0 +1,271 @@
+"""Tiered topics in a simulated cluster, as clients and operators see them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Any, Final
+
+import pytest
+from klamm.broker.bucket.objects import Name
+from klamm.broker.replication.partition import Partition
+from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, NewTopic
+from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurationError
+from klamm.proto.identifiers import TopicPartition
+from klamm.proto.problems import is_fault
+from klamm.proto.problems_pb2 import ProblemKind
+from simulator.worlds.cluster import BrokerNode, ClusterWorld, simulate
+
+T: Final = TopicPartition("t", 0)
+TIERED: Final = {"remote.storage.enable": "true", "local.retention.bytes": "1000", "segment.bytes": "1000"}
+BUCKET: Final = {"remote.log.storage.url": "file:///bucket", "log.retention.check.interval.ms": "1000"}
+
+
+class Tiered:
+    """A cluster with the topic `t`. Each record has its number as its value."""
+
+    def __init__(self, world: ClusterWorld, admin: AsyncAdmin) -> None:
+        self.world, self.admin = world, admin
+        self.count = 0
+
+    def replica(self, node: BrokerNode) -> Partition:
+        assert node.server is not None
+        found = node.server.components.replica_manager.partitions.get(*T)
+        assert found is not None
+        return found
+
+    @property
+    def leader_node(self) -> BrokerNode:
+        return next(each for each in self.world.brokers.values() if each.serving and self.replica(each).leader)
+
+    @property
+    def leader(self) -> Partition:
+        return self.replica(self.leader_node)
+
+    def object_keys(self) -> list[str]:
+        topic_id = self.leader.topic_id_partition.topic_id
+        names = {key: Name.of(key) for key in self.world.bucket.objects}
+        return sorted(key for key, name in names.items() if name and name.partition.topic_id == topic_id)
+
+    def problems(self) -> set[int]:
+        servers = [each.server for each in self.world.brokers.values() if each.serving and each.server]
+        kinds = {it.kind for each in servers for it in each.components.replica_manager.partitions.problems.current()}
+        return set(filter(is_fault, kinds))
+
+    async def write(self, count: int, *, settles: bool = True) -> None:
+        async with AsyncProducer(bootstrap_servers=self.world.bootstrap_servers) as producer:
+            for number in range(self.count, self.count + count):
+                await (
+                    await producer.send(
+                        "t", b"%0100d" % number, key=b"%d" % (number % 3), timestamp_ms=self.time_of(number)
+                    )
+                )
+        self.count += count
+        if settles:
+            await asyncio.sleep(15)
+
+    def time_of(self, number: int) -> int:
+        return 1_700_000_000_000 + (10_000 if number == 7 else number)
+
+    @asynccontextmanager
+    async def consumer(self, **arguments: Any) -> AsyncIterator[AsyncConsumer]:
+        servers = self.world.bootstrap_servers
+        async with AsyncConsumer(bootstrap_servers=servers, auto_offset_reset="earliest", **arguments) as consumer:
+            consumer.assign([T])
+            yield consumer
+
+    async def read(self, **arguments: Any) -> list[int]:
+        async with self.consumer(**arguments) as consumer:
+            values: list[int] = []
+            while records := (await consumer.getmany(timeout_ms=5_000)).get(T):
+                values += [int(record.value) for record in records]
+            return values
+
+    async def offset(self, timestamp: int) -> int | None:
+        server = self.leader_node.server
+        assert server is not None
+        outcome = await server.components.replica_manager.list_offset(T, timestamp, None)
+        assert outcome.error is ErrorCode.NONE, outcome
+        return outcome.offset
+
+    async def configure(self, settings: dict[str, str | None]) -> None:
+        await self.admin.alter_configs([ConfigResource("topic", "t", settings)])
+        await asyncio.sleep(5)
+
+    async def change_leader(self) -> None:
+        node = self.leader_node
+        node.kill()
+        await asyncio.sleep(10)
+        node.start()
+        await asyncio.sleep(10)
+
+
+def with_topic(
+    scenario: Callable[[Tiered], Awaitable[None]], settings: dict[str, str] = TIERED, brokers: int = 3
+) -> None:
+    async def as_client(world: ClusterWorld) -> None:
+        async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
+            await admin.create_topics([NewTopic("t", 1, brokers, {}, {"retention.ms": "-1", **settings})])
+            await scenario(Tiered(world, admin))
+
+    async def main(world: ClusterWorld) -> None:
+        world.broker_properties |= BUCKET
+        world.network.is_digested = False
+        world.start()
+        await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers serve")
+        await world.client("client", 1).run(lambda: world.loop.create_task(as_client(world)))
+        assert not world.failures
+
+    simulate(1, main, controllers=1, brokers=brokers)
+
+
+def test_consumers_and_look_ups_see_the_history_also_under_a_new_leader() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(60)
+        for _ in range(2):
+            local_start, uploaded = it.leader.log.log_start_offset, it.leader.remote.end_offset
+            assert 40 < local_start <= uploaded < 60
+            assert await it.read() == list(range(60))
+            special = [await it.offset(each) for each in (-1, -2, -3, -4, -5, -6)]
+            assert special == [60, 0, 7, local_start, uploaded - 1, uploaded]
+            assert [await it.offset(it.time_of(each)) for each in (0, 6, 30)] == [0, 6, 7]
+            await it.change_leader()
+        await it.write(20)
+        epoch_ends = [it.leader.end_offset_for_epoch(each) for each in (0, 1)]  # type: ignore[arg-type]
+        assert it.leader.log.log_start_offset > 60 and epoch_ends == [(0, 60), (0, 60)]
+        assert not it.problems()
+
+    with_topic(scenario)
+
+
+def test_aborted_records_stay_hidden_wherever_a_read_begins() -> None:
+    async def scenario(it: Tiered) -> None:
+        async with AsyncProducer(bootstrap_servers=it.world.bootstrap_servers, transactional_id="x") as producer:
+            for number in range(12):
+                await producer.begin_transaction()
+                for _ in range(1 + number % 3 * 4):  # some transactions span three objects
+                    await (await producer.send("t", b"%0100d" % number))
+                await (producer.abort_transaction() if number % 2 else producer.commit_transaction())
+        await asyncio.sleep(15)
+        assert it.leader.log.log_start_offset > 50
+        expected = [number for number in range(0, 12, 2) for _ in range(1 + number % 3 * 4)]
+        for max_bytes in (1, 400, 100_000):
+            assert await it.read(isolation_level="read_committed", max_partition_fetch_bytes=max_bytes) == expected
+
+    with_topic(scenario, brokers=1)
+
+
+def test_while_the_bucket_is_down_writes_go_on_and_the_disk_keeps_them() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(30)
+        uploaded, it.world.bucket.is_down = it.leader.remote.end_offset, True
+        await it.write(30)
+        await asyncio.sleep(30)
+        assert it.leader.log.log_start_offset == uploaded and ProblemKind.UPLOADS_BEHIND in it.problems()
+        assert await it.read() == []
+        it.world.bucket.is_down = False
+        await asyncio.sleep(30)
+        assert it.leader.log.log_start_offset > 40 and await it.read() == list(range(60)) and not it.problems()
+
+    with_topic(scenario, brokers=1)
+
+
+def test_a_damaged_object_stops_its_readers_until_it_is_given_up() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(60)
+        key = it.object_keys()[2]
+        it.world.bucket.objects[key] = it.world.bucket.objects[key][:400]
+        name = Name.of(key)
+        assert name is not None
+        async with it.consumer() as consumer:
+            assert [(await consumer.getone()).offset for _ in range(name.base_offset)] == list(range(name.base_offset))
+            with pytest.raises(CorruptRecordError):
+                await consumer.getone()
+        await asyncio.sleep(2)
+        assert it.problems() == {ProblemKind.BUCKET_DAMAGED}
+        await it.admin.delete_records({T: name.end_offset + 1})
+        await asyncio.sleep(5)
+        assert await it.read() == list(range(name.end_offset + 1, 60)) and not it.problems()
+
+    with_topic(scenario, brokers=1)
+
+
+def test_a_damaged_object_is_uploaded_again_while_the_disk_has_its_records() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(12)
+        first, second = it.object_keys()
+        del it.world.bucket.objects[second]
+        await it.world.until(lambda: second not in {each.key for each in it.leader.remote.newest}, "a repair", 600)
+        assert it.leader.remote.newest[0].key != second and first in it.object_keys()
+        await it.configure({"local.retention.ms": "1"})
+        await asyncio.sleep(10)
+        assert it.leader.log.log_start_offset == 12 and await it.read() == list(range(12))
+
+    with_topic(scenario, {**TIERED, "local.retention.bytes": "-1"}, brokers=1)
+
+
+def test_retention_counts_both_tiers_once_and_turning_it_off_drops_the_history() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(60)
+        record_bytes = it.leader.log.size_bytes / (60 - it.leader.log.log_start_offset)
+        await it.configure({"retention.bytes": "5000"})
+        start = it.leader.start_offset
+        assert 5_000 <= (60 - start) * record_bytes < 6_000 and await it.read() == list(range(start, 60))
+        with pytest.raises(InvalidConfigurationError):
+            await it.configure({"remote.storage.enable": None})
+        await it.configure({"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
+        await it.configure({"remote.storage.enable": "true"})
+        assert await it.read() == list(range(it.leader.log.log_start_offset, 60))
+
+    with_topic(scenario, brokers=1)
+
+
+def test_a_new_replica_skips_the_history_and_knows_its_producers() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(5, settles=False)
+        await it.write(55)
+        it.world.bucket.is_down = True
+        node = it.world.add_broker()
+        node.start()
+        await it.world.until(lambda: node.serving, "the new broker serves")
+        await it.admin.alter_partition_reassignments({T: [1, node.broker_id]})
+        await asyncio.sleep(10)
+        new, old = it.replica(node), it.leader
+        assert new.in_isr and old.log.log_start_offset == 0 < old.remote.end_offset == new.log.log_start_offset
+        assert (
+            len(new.log.producer_states) == 2 and new.log.producer_states.encode() == old.log.producer_states.encode()
+        )
+        it.world.bucket.is_down = False
+        await it.admin.alter_partition_reassignments({T: [node.broker_id]})
+        await asyncio.sleep(10)
+        async with it.consumer() as consumer:
+            assert [(await consumer.getone()).offset for _ in range(60)] == list(range(60))
+
+    with_topic(scenario, {**TIERED, "local.retention.bytes": "-1"}, brokers=1)
+
+
+def test_a_leader_that_has_lost_uploaded_records_goes_on_after_them() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(20)
+        await it.configure({"segment.ms": "1000"})
+        node = it.leader_node
+        node.cut_power()
+        node.start()
+        await asyncio.sleep(30)
+        await it.write(1)
+        assert it.leader.log.log_start_offset == 20 and await it.read() == list(range(21))
+
+    with_topic(scenario, {"remote.storage.enable": "true"}, brokers=1)
+
+
+def test_the_copy_of_a_compacted_topic_does_not_grow() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(200)
+        await asyncio.sleep(60)
+        assert it.leader.history is not None
+        listed = it.leader.history.object_list()
+        assert listed.record.end_offset > 190 and not listed.record.is_tiered
+        assert sum(each.records_bytes for each in listed.blocks_from(0)) <= 2 * it.leader.log.size_bytes < 200 * 100 / 2
+
+    with_topic(scenario, {"cleanup.policy": "compact", "segment.bytes": "1000"}, brokers=1)
