@@ -265,7 +265,7 @@ class ClusterWorld:
         self.clients: Callable[[], list[Process]] = list
         self.tasks: list[asyncio.Task[Any]] = []
         self.broker_properties = {"offsets.topic.num.partitions": "2", "transaction.state.log.num.partitions": "1"}
-        self.bucket = SimulatedBucket()
+        self.bucket = SimulatedBucket(seed)
         self.controller_settings: dict[str, str] = {}
         self.controllers = {number: ControllerNode(self, number) for number in range(1, controllers + 1)}
         self.brokers = {number: BrokerNode(self, number) for number in range(1, brokers + 1)}
