@@ -130,7 +130,7 @@ class Commands(TyperGroup):
             if _takes_cluster(command) and (options := _cluster_options(ctx, rest)):
                 root = ctx.find_root()
                 root.with_resource(naming_cluster(options, partial(_count_command_words, root.command)))
-            return super().resolve_command(ctx, [args[0], *_as_arguments(command, rest)])
+            return super().resolve_command(ctx, [args[0], *_as_arguments(command, _with_values(command, rest))])
         if not ctx.resilient_parsing and not args[0].startswith("-"):
             root = ctx.find_root()
             here = ctx.command_path[len(root.command_path) :].split()
@@ -180,6 +180,13 @@ def _take_profile(ctx: Any, command: Any, args: list[str]) -> list[str]:
         if not ctx.meta[PROFILE] and not ctx.resilient_parsing:
             ctx.fail("Option '--profile' requires a name. See `klamm profile list`.")
     return rest
+
+
+def _with_values(command: Any, args: list[str]) -> list[str]:
+    """Gives an option such as `--bucket [URL]` an empty value if it has none. typer has no optional values."""
+    optional = {option for each in command.params if str(each.metavar).startswith("[") for option in each.opts}
+    pairs = zip(args, [*args[1:], "-"], strict=False)
+    return [f"{word}=" if word in optional and following.startswith("-") else word for word, following in pairs]
 
 
 def _as_arguments(command: Any, args: list[str]) -> list[str]:

@@ -23,8 +23,9 @@ from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..deploy.machine.removal import check_no_nodes, removable_folders, remove
 from ..deploy.machine.security_files import ADMIN, APP
-from ..deploy.machine.settings import SortedSettings, sort_settings
+from ..deploy.machine.settings import SortedSettings, sort_settings, with_bucket
 from ..deploy.machine.standing_cluster import REGISTRY_PORT, ClusterPlan, StandingCluster, exists, lock
+from ..proto.bucket_url import BucketUrl
 from .folder import FOLDER, Folder, option_for
 from .terminal.output import client_errors, fail, say
 from .terminal.tables import print_nodes, shown_path
@@ -57,6 +58,7 @@ class UpOptions:
     registry_port: int | None = None
     first_broker_id: int | None = None
     settings: SortedSettings = field(default_factory=lambda: _DEFAULT.settings)
+    bucket: bool | str = False  # a URL, or True for one in the cluster's folder
 
     def plan(self) -> ClusterPlan:
         """Returns the plan of a new cluster with these options."""
@@ -72,7 +74,7 @@ class UpOptions:
             testing=self.testing,
             registry_port=self.registry_port or (REGISTRY_PORT if self.registry else None),
             first_broker_id=_DEFAULT.first_broker_id if self.first_broker_id is None else self.first_broker_id,
-            settings=self.settings,
+            settings=with_bucket(self.settings, self.bucket),
         )
 
 
@@ -117,6 +119,13 @@ def up(
     registry_port: Annotated[
         int | None, typer.Option(min=1, max=65535, help="The port of the schema registry. Default: 8081.")
     ] = None,
+    bucket: Annotated[
+        str | None,
+        typer.Option(
+            metavar="[URL]",
+            help="Copy all topics to a bucket, such as s3://name/prefix. Without a URL: a folder of the cluster.",
+        ),
+    ] = None,
     first_broker_id: FirstBrokerId = None,
     settings: Settings = None,
     folder: Folder = FOLDER,
@@ -127,7 +136,8 @@ def up(
         raise typer.BadParameter("must be 1, 3 or 5", param_hint="--controllers")
     ports = broker_port, controller_port, kafka_port, http_port
     kinds = combined, secure, testing, registry
-    options = UpOptions(brokers, controllers, *ports, *kinds, registry_port, first_broker_id, read_settings(settings))
+    others = registry_port, first_broker_id, read_settings(settings), read_bucket(bucket)
+    options = UpOptions(brokers, controllers, *ports, *kinds, *others)
     if options.plan().registry_port is not None:
         check_registry_extra()
     if not exists(folder):
@@ -152,7 +162,9 @@ def up(
                     f"{error}; stop that program first, because the cluster in {folder} cannot change its ports"
                 ) from error
             except BaseException:
-                if settings and not is_existing:  # it has no records yet, and would keep a wrong setting for good
+                if (
+                    settings or bucket
+                ) and not is_existing:  # it has no records yet, and would keep a wrong setting for good
                     remove(folder)
                 raise
         else:
@@ -221,6 +233,16 @@ def read_settings(texts: list[str] | None) -> SortedSettings:
     return settings
 
 
+def read_bucket(text: str | None) -> bool | str:
+    """Reads the value of --bucket, which is empty if the option stands alone."""
+    try:
+        if text:
+            BucketUrl.parse(text)
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--bucket") from None
+    return text or text is not None
+
+
 def _start_companions(cluster: StandingCluster) -> None:
     """Brings back the control process and the schema registry of a cluster whose nodes run."""
     if control_process.start(cluster.layout):
@@ -246,6 +268,8 @@ def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
     print(f"  Prometheus:     {', '.join(layout.metrics_urls)}")
     if layout.registries:
         print(f"Schema registry:  {','.join(layout.registry_urls)}")
+    if layout.bucket_url is not None:
+        say(f"Bucket:           {layout.bucket_url}")
     if layout.is_secure:
         print_logins(layout, option_for(folder))
     if layout.is_testing:
@@ -332,7 +356,19 @@ def existing_cluster(folder: Path, options: UpOptions) -> StandingCluster:
     if options.testing and not layout.is_testing:
         message = f"the cluster in {folder} was created without it; delete it with `klamm clean`, or use --folder"
         raise typer.BadParameter(message, param_hint="--testing")
-    return _with_registry(cluster, options)
+    return _with_registry(_with_bucket(cluster, options.bucket), options)
+
+
+def _with_bucket(cluster: StandingCluster, bucket: bool | str) -> StandingCluster:
+    """Adds a bucket to a stopped cluster that has none."""
+    present = cluster.layout.bucket_url
+    if not bucket or (present is not None and bucket in (True, present)):
+        return cluster
+    if present is not None:
+        raise typer.BadParameter(f"the cluster has the bucket {present}, and cannot change it", param_hint="--bucket")
+    if set(cluster.states().values()) != {ProcessState.DOWN}:
+        raise typer.BadParameter("to add a bucket, first stop the cluster with `klamm down`", param_hint="--bucket")
+    return cluster.with_broker_config(with_bucket(_DEFAULT.settings, bucket).brokers)
 
 
 def _with_registry(cluster: StandingCluster, options: UpOptions) -> StandingCluster:

@@ -29,7 +29,7 @@ from .machine.polling import monotonic
 from .machine.readiness import apply_cluster_settings, await_cluster, await_unfenced
 from .machine.registry_extra import check_registry_extra
 from .machine.security_files import ADMIN, APP
-from .machine.settings import sort_settings
+from .machine.settings import sort_settings, with_bucket
 from .machine.waiting import WAIT_SECONDS_MAX, Check, Condition, eventually, wait_until
 from .owned_cluster import ClusterArguments, OwnedCluster
 from .spare_cluster import SPARE, can_be_spare
@@ -69,6 +69,7 @@ class LocalCluster:
         secure: bool = False,
         testing: bool = False,
         registry: bool | int = False,
+        bucket: bool | str = False,
         spare: bool = True,
         host: str = "127.0.0.1",
         command: Command = node_command,
@@ -93,6 +94,9 @@ class LocalCluster:
         With `registry`, it has a schema registry at `registry_url`. A number says how many instances. This needs
         `pip install 'klamm[registry]'`.
 
+        With `bucket`, it copies its topics to object storage and can have tiered topics. Give a URL, or True for a
+        folder beside those of the nodes. See `bucket_url`.
+
         With `spare=False`, no further cluster is started ahead for a next test. Use it if this one is the only one. A
         cluster takes over the spare only if it has the same arguments and environment, and if nobody has asked for its
         addresses before its start. A cluster with `data_folder`, `secure`, or a setting with a path or URL never does.
@@ -106,7 +110,7 @@ class LocalCluster:
         if secure and over_tcp:
             raise ValueError("a secure cluster cannot have over_tcp=True, because its nodes have no certificates")
         _check_registry(registry, brokers)
-        self._settings = sort_settings(settings, broker_config, controller_config)
+        self._settings = with_bucket(sort_settings(settings, broker_config, controller_config), bucket)
         self._lacks_settings = bool(self._settings.cluster)
         check_broker_config(self._settings.brokers)
         if data_folder is not None:
@@ -191,6 +195,11 @@ class LocalCluster:
     def registry_urls(self) -> tuple[str, ...]:
         """The URLs of all instances of the schema registry."""
         return self._layout.registry_urls
+
+    @property
+    def bucket_url(self) -> str | None:
+        """The URL of the cluster's bucket, or None if it has none."""
+        return self._layout.bucket_url
 
     @property
     def metrics_urls(self) -> tuple[str, ...]:

@@ -100,6 +100,8 @@ class OwnedCluster:
                 LAUNCHER.prepare(1, node_environment({}))  # first of all: a new launcher takes longest
             self._start_reaper()
         self.layout.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not self._was_ordered:
+            self.layout.create_bucket()
         self.start_control()
         down = [spec for spec in self.layout.members if self.processes.state(spec) is ProcessState.DOWN]
         self.processes.prepare(down)
@@ -113,9 +115,9 @@ class OwnedCluster:
         arguments = self.arguments
         is_new = not self._was_ordered and arguments.data_folder is None and arguments.command is node_command
         await_all_brokers = await_all_brokers and is_new and arguments.brokers > 0
-        self._was_ordered = True
         if not self._prepared:
             self.prepare()
+        self._was_ordered = True
         down, self._prepared = self._prepared, []
         variables = {AWAITED_BROKERS_VARIABLE: str(arguments.brokers)} if await_all_brokers else {}
         self._orders = self.processes.order(down, variables=variables)

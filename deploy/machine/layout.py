@@ -11,6 +11,8 @@ same number are one process:
 An instance of the schema registry is started like a node, but is only a client of the brokers, and has no data:
 
     <folder>/registry-1/{node.properties, log.txt}
+
+A bucket for which no URL was given is `<folder>/bucket/`.
 """
 
 from __future__ import annotations
@@ -18,15 +20,18 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Literal, Self
 
+from ...proto.bucket_url import BucketUrl
 from ...transport.node_network import PATH_BYTES_MAX, TCP, NodeNetwork
 from . import security_files
 from .errors import ClusterStateError
 from .folder_trust import check_owner
 from .properties import properties_text
+from .settings import BUCKET_ENABLE, BUCKET_URL
 
 Role = Literal["controller", "broker", "registry"]
 CONTROLLER: Final = "controller"
@@ -34,6 +39,7 @@ BROKER: Final = "broker"
 REGISTRY: Final = "registry"
 COMBINED: Final = "node"
 CONFIG_FILE: Final = "node.properties"
+BUCKET_FOLDER: Final = "bucket"
 _LONG_PROCESS: Final = f"{CONTROLLER}-99"
 
 SMALL_CLUSTER_CONFIG: Final[Mapping[str, str]] = {"offsets.topic.num.partitions": "5"}
@@ -144,6 +150,22 @@ class ClusterLayout:
             for number, port in enumerate(ports, start=1)
         )
         return replace(self, registries=registries)
+
+    @property
+    def has_own_bucket(self) -> bool:
+        """True if the cluster has a bucket for which no URL was given. It is in the cluster's folder."""
+        return BUCKET_URL not in self.broker_config and self.broker_config.get(BUCKET_ENABLE, "").lower() == "true"
+
+    @property
+    def bucket_url(self) -> str | None:
+        """The URL of the cluster's bucket, or None if it has none."""
+        return (self.folder / BUCKET_FOLDER).as_uri() if self.has_own_bucket else self.broker_config.get(BUCKET_URL)
+
+    def create_bucket(self) -> None:
+        """Creates a bucket that is a folder. Brokers never do, because a missing folder may be a missing mount."""
+        with suppress(ValueError):  # there is no URL, or the brokers will say what is wrong with it
+            if (url := BucketUrl.parse(self.bucket_url or "")).scheme == "file":
+                Path(url.path).mkdir(mode=0o700, parents=True, exist_ok=True)
 
     @property
     def control_socket(self) -> Path:
@@ -263,6 +285,8 @@ class ClusterLayout:
                 config[f"{state_topic}.replication.factor"] = str(min(3, len(self.brokers)))
             if self.is_secure:
                 config.update(security_files.broker_config(self.folder))
+            if self.bucket_url is not None:
+                config[BUCKET_URL] = self.bucket_url
             config.update({**SMALL_CLUSTER_CONFIG, **self.broker_config})
         return config
 

@@ -17,7 +17,7 @@ from typing import Final
 from . import control_process
 from .errors import ClusterStateError
 from .git_ignore import remove_git_ignore
-from .layout import BROKER, COMBINED, CONFIG_FILE, CONTROLLER, REGISTRY, is_node_folder, local_network
+from .layout import BROKER, BUCKET_FOLDER, COMBINED, CONFIG_FILE, CONTROLLER, REGISTRY, is_node_folder, local_network
 from .node_process import ProcessState
 from .node_sockets import remove_sockets
 from .quorum_formation import QUORUM_FILES
@@ -36,7 +36,7 @@ def remove(folder: Path) -> list[str]:
 
 
 def removable_folders(folder: Path) -> set[Path]:
-    """Returns the folders of the cluster's nodes. :raises ClusterStateError: as `remove`"""
+    """Returns the folders of the cluster's nodes, and of its own bucket. :raises ClusterStateError: as `remove`"""
     if not exists(folder):
         raise no_cluster(folder)
     try:
@@ -56,7 +56,8 @@ def removable_folders(folder: Path) -> set[Path]:
         running = [name for name, state in cluster.states().items() if state is not ProcessState.DOWN]
         if running:
             raise ClusterStateError(f"still running: {', '.join(running)}; stop the cluster first with `klamm down`")
-        return {spec.folder for spec in cluster.layout.members}
+        bucket = {folder / BUCKET_FOLDER} if cluster.layout.has_own_bucket else set()
+        return {spec.folder for spec in cluster.layout.members} | bucket
 
 
 def check_no_nodes(folder: Path) -> None:
@@ -78,7 +79,7 @@ def _remove(folder: Path, node_folders: Iterable[Path]) -> list[str]:
     for path in node_folders:
         if path.is_symlink():
             path.unlink()
-        elif is_node_folder(path):
+        elif is_node_folder(path) or (path.name == BUCKET_FOLDER and path.is_dir()):
             _remove_node(path)
     remove_sockets(local_network(folder))
     remove_secrets(folder)

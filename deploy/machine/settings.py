@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from ...proto.bucket_url import BucketUrl
+
 OF_CONTROLLERS: Final = frozenset(
     {
         "auto.leader.rebalance.enable",
@@ -92,6 +94,9 @@ BROKER_SYNONYMS: Final[Mapping[str, str]] = {
     "segment.ms": "log.roll.ms",
 }
 """A topic setting is applied as the default for all topics."""
+BUCKET_URL: Final = "remote.log.storage.url"
+BUCKET_ENABLE: Final = "remote.log.storage.system.enable"
+"""Without a URL, this gives a local cluster a bucket in its own folder."""
 
 
 class SortedSettings(NamedTuple):
@@ -127,6 +132,17 @@ def sort_settings(
     for name, value in as_texts(controller_config or {}).items():
         (found.cluster if name in OF_CLUSTER else found.controllers)[name] = value
     return found
+
+
+def with_bucket(settings: SortedSettings, bucket: bool | str) -> SortedSettings:
+    """Adds the bucket at a URL or, for True, one in the cluster's folder.
+
+    :raises ValueError: it is no URL, or has a password, which must not be written to the nodes' files
+    """
+    if isinstance(bucket, bool):
+        return settings._replace(brokers={**settings.brokers, BUCKET_ENABLE: "true"}) if bucket else settings
+    BucketUrl.parse(str(bucket))
+    return settings._replace(brokers={**settings.brokers, BUCKET_URL: bucket})
 
 
 def _add(found: SortedSettings, name: str, value: str) -> None:

@@ -34,6 +34,7 @@ from .git_ignore import ignore_in_git
 from .launcher import LAUNCHER
 from .layout import (
     BROKER,
+    BUCKET_FOLDER,
     COMBINED,
     CONTROLLER,
     REGISTRY,
@@ -55,7 +56,7 @@ STATE_VERSION: Final = 2
 FOLDER_VARIABLE: Final = "KLAMM_FOLDER"
 LOCK_FILE: Final = "lock"
 _OWN_NAMES: Final = (
-    *("cluster.json*", control_process.LOG_FILE, "quorum-*", "security", "sockets", ".gitignore"),
+    *("cluster.json*", control_process.LOG_FILE, "quorum-*", "security", "sockets", ".gitignore", BUCKET_FOLDER),
     *(f"{role}-[0-9]*" for role in (BROKER, CONTROLLER, COMBINED, REGISTRY)),
 )
 """Patterns for the files and folders that a cluster writes to."""
@@ -156,6 +157,7 @@ class StandingCluster:
             raise ClusterStateError(f"{links[0]}, which the cluster would overwrite; remove it, or use another folder")
         ignore_in_git(folder, {LOCK_FILE})
         cluster = cls(plan.lay_out(folder), {}, command)
+        cluster.layout.create_bucket()
         cluster._save()
         return cluster
 
@@ -203,6 +205,14 @@ class StandingCluster:
     def with_registry(self, port: int) -> Self:
         """Returns the same cluster with a schema registry at this port, which is not started. Its nodes may run."""
         cluster = type(self)(self.layout.with_registries([port]), self.processes.identities, self._command)
+        cluster._save()
+        return cluster
+
+    def with_broker_config(self, settings: Mapping[str, str]) -> Self:
+        """Returns the same cluster with further settings, which its brokers get at their next start."""
+        layout = replace(self.layout, broker_config={**self.layout.broker_config, **settings})
+        cluster = type(self)(layout, self.processes.identities, self._command)
+        layout.create_bucket()
         cluster._save()
         return cluster
 

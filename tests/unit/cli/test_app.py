@@ -217,6 +217,25 @@ def test_clean_removes_a_folder_without_other_files(klamm: Klamm) -> None:
     assert list(Path().iterdir()) == []
 
 
+def test_up_adds_a_bucket_and_remembers_it_and_clean_deletes_it(klamm: Klamm, monkeypatch: pytest.MonkeyPatch) -> None:
+    StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
+    monkeypatch.setattr(StandingCluster, "start", lambda *_, **__: None)
+    monkeypatch.setattr(StandingCluster, "status", lambda _: _status())
+    url = Path(".klamm/bucket").absolute().as_uri()
+    for options in (["--bucket", "--brokers", "1"], [], ["--bucket"], ["--bucket", url]):
+        assert url in klamm("up", *options).output
+    layout = StandingCluster.load(Path(".klamm")).layout
+    assert f"remote.log.storage.url={url}\n" in layout.config_text(layout.brokers[0])
+    assert klamm("up", "--bucket", "s3://other").code == 2
+    Path(".klamm/bucket/object").touch()
+    assert klamm("clean", "--yes").code == 0 and not Path(".klamm").exists()
+
+
+def test_up_does_not_keep_or_show_the_password_in_a_bucket_url(klamm: Klamm) -> None:
+    done = klamm("up", "--bucket", "s3://id:hunter2@bucket")
+    assert done.code == 2 and "hunter2" not in done.errors and not Path(".klamm").exists()
+
+
 def test_clean_does_not_ask_about_a_cluster_that_is_running(klamm: Klamm, monkeypatch: pytest.MonkeyPatch) -> None:
     StandingCluster.create(Path(".klamm"), ClusterPlan(1, 1))
     monkeypatch.setattr(StandingCluster, "states", lambda _: {"broker-1": ProcessState.RUNNING})
