@@ -97,6 +97,7 @@ nav:
       - Run in production:
           - operations/index.md
           - operations/backups.md
+          - operations/object-storage.md
           - operations/upgrades.md
           - operations/troubleshooting.md
           - operations/containers.md

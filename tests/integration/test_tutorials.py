@@ -125,3 +125,8 @@ def test_learn_replication(reader: Reader) -> None:
 
     brokers = {f"broker-{shown}": f"broker-{reader.own(shown)}" for shown in "13"}
     assert reader.run(sample("replication-heal")) == sample("replication-healed", brokers).splitlines()
+
+
+def test_the_first_commands_of_the_page_on_object_storage(reader: Reader) -> None:
+    reader.run(sample("bucket-start", {"klamm up": reader.up}))
+    assert "remote.storage.enable=true" in "".join(reader.run("klamm topics describe events"))
