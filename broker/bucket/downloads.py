@@ -16,8 +16,9 @@ from ...cluster.clock import Clock
 from ...proto.bucket_pb2 import BlockAborts
 from ...proto.records.batch import batches
 from ...transport.cancellation import end_tasks
+from .downloading import Downloading
 from .objects import Block
-from .store import BucketError, Downloading, Store
+from .store import BucketError, Store
 
 BYTES_MAX: Final = 64 << 20
 """A block with one very large batch may exceed it, if it is the only one."""

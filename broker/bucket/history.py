@@ -21,10 +21,11 @@ from ...proto.records.batch import parse_header
 from ..log.errors import LargeBatchError
 from ..log.producers.open_transactions import AbortedTransaction
 from ..log.segments.batch_time import FindFirst, TimedOffset
+from .downloading import Downloading
 from .downloads import RETRY_MS, Batches, Downloads
 from .object_list import ObjectList
 from .objects import Block
-from .store import BucketError, Downloading, Store, UnreadableObjectError
+from .store import BucketError, Store, UnreadableObjectError
 
 logger = logging.getLogger(__name__)
 

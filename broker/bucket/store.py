@@ -5,7 +5,6 @@ It needs no conditional writes, no order in listings and no checksums, because S
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple, Protocol
 
@@ -33,14 +32,6 @@ class DamagedObjectError(UnreadableObjectError):
     """An object is too short, or fails its checksum. Consumers report CORRUPT_MESSAGE instead of trying again."""
 
     error_code = ErrorCode.CORRUPT_MESSAGE
-
-
-class Downloading(Exception):
-    """Aborts a read. Repeat it when `task` is done, and do not cancel that: others may wait for it too."""
-
-    def __init__(self, task: asyncio.Task[None]) -> None:
-        super().__init__()
-        self.task = task
 
 
 class Listed(NamedTuple):

@@ -18,7 +18,8 @@ from ...cluster.clock import Clock
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset
 from ...proto.records.batch import Buffer, parse_header
-from ..bucket.store import NO_BUCKET, BucketError, Downloading
+from ..bucket.downloading import Downloading
+from ..bucket.store import NO_BUCKET, BucketError
 from ..log.consumer_read import read_for_consumer
 from ..log.errors import LargeBatchError
 from .deadline_timer import DeadlineTimer

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import LeaderEpoch, Offset
-from ..bucket.store import NO_BUCKET, BucketError, Downloading
+from ..bucket.downloading import Downloading
+from ..bucket.store import NO_BUCKET, BucketError
 from ..log.errors import LargeBatchError
 from .batches.batch_search import BatchSearch, UnsearchedBatch
 from .partition_request import (

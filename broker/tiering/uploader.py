@@ -29,10 +29,11 @@ from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import Offset
 from ..bucket.bucket import Bucket
+from ..bucket.downloading import Downloading
 from ..bucket.history import History
 from ..bucket.object_list import read_unlisted_footer
 from ..bucket.objects import BLOCK_BYTES, Name, ObjectWriter, end_of, folder_of, records_bytes_of
-from ..bucket.store import BucketError, DamagedObjectError, Downloading, UnreadableObjectError
+from ..bucket.store import BucketError, DamagedObjectError, UnreadableObjectError
 from ..log.copy_source import LogChangedError, position_of, producers_at
 from ..log.producers.producer_state import ProducerStates
 from ..log.retention import SegmentAge

@@ -40,6 +40,7 @@ OF_BOTH: Final = frozenset(
         "delete.topic.enable",
         "metrics.dialect",
         "metrics.per.partition.enable",
+        "remote.log.storage.system.enable",
         "socket.connection.setup.timeout.ms",
         "super.users",
     }

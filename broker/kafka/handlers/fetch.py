@@ -2,9 +2,9 @@
 
 Versions 4 to 18. 5 adds the log start offset; 7 adds incremental sessions (KIP-227); 9 adds the leader epoch (KIP-320);
 10 allows zstd (KIP-110); 11 adds the consumer's rack (KIP-392); 12 is flexible, and says where the consumer's log
-diverges from the leader's; 13 names topics by id (KIP-516); 14 may return an error of tiered storage, which is not
-supported here; 15 moves the replica id (KIP-903); 16 adds the addresses of new leaders (KIP-951); 17 and 18 add fields
-for replicas (KIP-853, KIP-1166).
+diverges from the leader's; 13 names topics by id (KIP-516); 14 may return an error of tiered storage, which only
+Kafka's followers get; 15 moves the replica id (KIP-903); 16 adds the addresses of new leaders (KIP-951); 17 and 18 add
+fields for replicas (KIP-853, KIP-1166).
 
 Replicas fetch over gRPC instead, so a request with a replica id is refused.
 

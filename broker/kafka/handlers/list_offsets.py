@@ -7,9 +7,9 @@
     6    flexible
     7    timestamp -3: the record with the largest timestamp (KIP-734)
     8    timestamp -4: the earliest offset on the local disk (KIP-405), which here is the log start offset
-    9    timestamp -5: the last offset in tiered storage (KIP-1005), of which there is none
-    10   time-out, for tiered storage; not needed here
-    11   timestamp -6: the first offset not yet in tiered storage (KIP-1023), of which there is none
+    9    timestamp -5: the last offset in tiered storage (KIP-1005)
+    10   time-out, for tiered storage; a look-up here waits at most 5 s for each download
+    11   timestamp -6: the first offset not yet in tiered storage (KIP-1023)
 
 Version 0 asks for several offsets from which to read, the highest first. Kafka gave the beginnings of its segments.
 Here they are the offset that version 1 finds, or the end if no record is that new, and then the log start offset.

@@ -62,7 +62,7 @@ class Watched:
         try:
             values = _read_proc(pid)
             self._read_census(now_s)
-            self.ask_for_census()
+            _ask_for_census(pid)
         except (FileNotFoundError, ProcessLookupError):
             return
         if not self.lives or self.lives[-1].pid != pid:
@@ -72,8 +72,8 @@ class Watched:
 
     def ask_for_census(self) -> None:
         """:raises FileNotFoundError, ProcessLookupError: the process has just ended"""
-        if (pid := self.pid()) is not None and _handles_sigusr1(pid):
-            os.kill(pid, signal.SIGUSR1)
+        if (pid := self.pid()) is not None:
+            _ask_for_census(pid)
 
     async def next_sample(self) -> None:
         """Waits until the next census has been read."""
@@ -100,10 +100,11 @@ class Watched:
             self._has_census.set()
 
 
-def _handles_sigusr1(pid: int) -> bool:
+def _ask_for_census(pid: int) -> None:
     """A process that is still starting, or is about to end, has no handler, and the signal would kill it."""
     caught = int(Path(f"/proc/{pid}/status").read_text().partition("SigCgt:")[2].split()[0], 16)
-    return bool(caught & 1 << (signal.SIGUSR1 - 1))
+    if caught & 1 << (signal.SIGUSR1 - 1):
+        os.kill(pid, signal.SIGUSR1)
 
 
 def _read_proc(pid: int) -> dict[str, float]:

@@ -74,6 +74,7 @@ def stopped(
         components: Any = SimpleNamespace(
             stall_watch=SimpleNamespace(stop=lambda: None), jobs=SimpleNamespace(shutdown=lambda: None)
         )
+        components.tiering = None
         names = "lifecycle transactions groups replica_manager service metadata metrics metadata_store share_manager"
         for name in (*names.split(), "forwarder", "movers"):
             setattr(components, name, Recorder(name, calls, on_call))

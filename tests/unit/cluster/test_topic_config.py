@@ -25,7 +25,7 @@ def test_each_key_is_an_attribute_and_has_a_synonym_and_words() -> None:
     assert names == [name for key in TOPIC_CONFIG_KEYS if (name := key.replace(".", "_")) in names]
     for key in TOPIC_CONFIG_KEYS.values():
         assert key.documentation.endswith(".")
-        has_no_default = key.name in THROTTLE_KEYS or key.name.startswith(("errors.", "delay.", "klamm."))
+        has_no_default = key.name in THROTTLE_KEYS or key.name.startswith(("errors.", "delay.", "klamm.", "remote."))
         assert key.broker_synonym in CLUSTER_CONFIG_KEYS or has_no_default
         assert key.default is None or key.check(key.default) is None
 
@@ -84,7 +84,7 @@ def test_good_values(key: str, value: str) -> None:
         ("compression.type", "brotli", "producer"),
         ("message.timestamp.type", "createtime", "CreateTime or LogAppendTime"),
         ("unclean.leader.election.enable", "yes", "true or false"),
-        ("remote.storage.enable", "true", "must be false"),
+        ("remote.storage.enable", "yes", "must be true or false"),
         ("leader.replication.throttled.replicas", "0:1,2", "[partition]:[broker]"),
         ("follower.replication.throttled.replicas", "*,0:1", "[partition]:[broker]"),
         ("segment.jitter.ms", "-1", "at least 0"),

@@ -35,4 +35,4 @@ def test_what_differs_comes_first_and_what_has_no_effect_last() -> None:
         [each.name for each in part] for part in topic_settings(entries.values())
     )
     assert changed == ["segment.ms", "retention.ms"] and common[0] == "retention.bytes" and "segment.bytes" in others
-    assert set(without_effect) == {"remote.storage.enable", *(key.name for key in TUNING_KEYS)}
+    assert set(without_effect) == {key.name for key in TUNING_KEYS}
