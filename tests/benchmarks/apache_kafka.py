@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from benchmarks.certificate import Certificate
-from contract.kafka_tools import KafkaTools, kafka_version
+from contract.kafka_tools import KafkaTools, compiled, kafka_version
 from klamm.deploy.machine import reaper
 from klamm.deploy.machine.node_process import dismiss_reaper
 from klamm.deploy.machine.ports import PortReservation
@@ -104,6 +104,26 @@ class KafkaNodeError(Exception):
 def version() -> str:
     """Returns the version of Apache Kafka."""
     return kafka_version()
+
+
+def tiered_storage(folder: Path, delay_ms: int = 0) -> dict[str, str]:
+    """Returns the settings with which a single node tiers topics into this folder, and each call takes this long.
+
+    :raises NoKafkaToolsError: the plug-in cannot be compiled.
+    """
+    plug_in = Path(__file__).with_name("programs") / "FolderStorage.java"
+    return {
+        "remote.log.storage.system.enable": "true",
+        "remote.log.storage.manager.class.name": plug_in.stem,
+        "remote.log.storage.manager.class.path": compiled(plug_in, KafkaTools().class_path).rpartition(":")[2],
+        "remote.log.metadata.manager.listener.name": "PLAINTEXT",
+        "rlmm.config.remote.log.metadata.topic.num.partitions": "1",
+        "rlmm.config.remote.log.metadata.topic.replication.factor": "1",
+        "rlmm.config.remote.log.metadata.topic.min.isr": "1",
+        "rsm.config.folder": str(folder),
+        "rsm.config.delay.ms": str(delay_ms),
+        "log.initial.task.delay.ms": "0",
+    }
 
 
 class ApacheKafka:
