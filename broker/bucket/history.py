@@ -54,6 +54,7 @@ class History:
         self._wake = wake
         self._list: ObjectList | None = None
         self._continued_at: deque[int] = deque(maxlen=_READERS_MAX)  # where the last reads have ended
+        self._awaited_offset: int | None = None  # of the last read that has waited for the list
         self._retry_ms = 0
         self.loading: asyncio.Task[None] | None = None
         self.list_error: BucketError | None = None  # of the last attempt to load it
@@ -87,6 +88,14 @@ class History:
             self.list_error, self._retry_ms = error, self._clock.monotonic_ms() + RETRY_MS
         finally:
             self.loading = None
+        if (offset := self._awaited_offset) is not None:
+            self._awaited_offset = None
+            try:  # this begins the download of its block; if it were woken now, it would get no records
+                self.read(offset, max_bytes=0, end_offset=0, min_one_batch=False, large_bytes_max=0)
+            except Downloading:
+                return
+            except BucketError:
+                pass  # the fetch gets it too
             self._wake()
 
     def _take(self, found: ObjectList) -> None:
@@ -103,7 +112,11 @@ class History:
 
         :raises LargeBatchError: as `PartitionLog.view`.
         """
-        blocks = self.object_list().blocks_from(offset)
+        try:
+            blocks = self.object_list().blocks_from(offset)
+        except Downloading:
+            self._awaited_offset = offset
+            raise
         if (block := next(blocks, None)) is None:
             raise BucketError(f"offset {offset} is neither on the disk nor in the bucket; see klamm status")
         try:

@@ -506,26 +506,28 @@ class PartitionLog:
             raise self.storage.error(f"read at offset {offset} failed", error) from error
 
     def offset_for_timestamp(
-        self, timestamp_ms: int, find_first: FindFirst = first_record_at
+        self, timestamp_ms: int, find_first: FindFirst = first_record_at, start: int = 0
     ) -> tuple[int, Offset] | None:
-        """Returns (timestamp, offset) of the first record at least as new as `timestamp_ms`, or None.
+        """Returns (timestamp, offset) of the first record from `start` on that is not before `timestamp_ms`, or None.
 
         :raises LogCorruptError, KafkaStorageError: as `read`.
         """
         try:
             return self._reader.offset_for_timestamp(
-                timestamp_ms, self.log_start_offset, self.log_end_offset, find_first
+                timestamp_ms, max(Offset(start), self.log_start_offset), self.log_end_offset, find_first
             )
         except OSError as error:
             raise self.storage.error("look-up by timestamp failed", error) from error
 
-    def max_timestamp(self, find_first: FindFirst = first_record_at) -> tuple[int, Offset] | None:
-        """Returns (timestamp, offset) of the newest record, or None if no record has a timestamp (KIP-734).
+    def max_timestamp(self, find_first: FindFirst = first_record_at, start: int = 0) -> tuple[int, Offset] | None:
+        """Returns (timestamp, offset) of the newest record from `start` on, or None if none has one (KIP-734).
 
         :raises LogCorruptError, KafkaStorageError: as `read`.
         """
         try:
-            return self._reader.newest_record(self.log_start_offset, self.log_end_offset, find_first)
+            return self._reader.newest_record(
+                max(Offset(start), self.log_start_offset), self.log_end_offset, find_first
+            )
         except OSError as error:
             raise self.storage.error("look-up by timestamp failed", error) from error
 

@@ -24,6 +24,7 @@ from ...cluster.records import (
     CONFIG_RESOURCE_GROUP,
     CONFIG_RESOURCE_TOPIC,
 )
+from ...cluster.remote_log import SYSTEM_ENABLE
 from ...cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
@@ -181,6 +182,8 @@ class ConfigDescriber:
             value = synonyms[0].value
         elif name == _ADVERTISED_LISTENERS:
             value = self._advertised(image)
+        elif name == SYSTEM_ENABLE:  # a bucket's URL turns it on
+            value = image.file_settings().get(name, value)
         elif value is None and (number := self._state_topic_default(image, name)) is not None:
             value, type_name = number, "int"
         synonyms = synonyms or [ConfigSynonym(name, value, ConfigSource.DEFAULT)]

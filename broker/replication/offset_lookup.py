@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 _DOWNLOAD_WAIT_S_MAX: Final = 5.0
 """The later requests of the client's connection wait too. The download goes on, and serves its next attempt."""
-_IN_TIERED_STORAGE: Final = frozenset({LATEST_TIERED_TIMESTAMP, EARLIEST_PENDING_UPLOAD_TIMESTAMP})
 _NOTHING: Final = ListOffsetOutcome(ErrorCode.NONE)
 
 
@@ -96,10 +95,12 @@ def _list_offset(
         return _outcome(partition, None, partition.start_offset)
     if timestamp == EARLIEST_LOCAL_TIMESTAMP:
         return _outcome(partition, None, max(partition.start_offset, partition.log.log_start_offset))
-    if timestamp in _IN_TIERED_STORAGE:
-        if partition.tiered_start is None or not partition.remote.newest:
-            return _NOTHING
-        return _outcome(partition, None, Offset(partition.remote.end_offset - (timestamp == LATEST_TIERED_TIMESTAMP)))
+    if timestamp == LATEST_TIERED_TIMESTAMP:
+        has_objects = partition.tiered_start is not None and partition.remote.newest
+        return _outcome(partition, None, Offset(partition.remote.end_offset - 1)) if has_objects else _NOTHING
+    if timestamp == EARLIEST_PENDING_UPLOAD_TIMESTAMP:
+        pending = max(partition.start_offset, partition.log.uploaded_below)
+        return _outcome(partition, None, pending) if partition.config.tiered else _NOTHING
     end_offset = partition.log.log_end_offset
     if committed_only:
         end_offset = partition.last_stable_offset if read_committed else partition.high_watermark
@@ -134,8 +135,8 @@ def _search(partition: Partition, timestamp: int, batches: BatchSearch) -> tuple
         else:
             old = history.offset_for_timestamp(timestamp, log.log_start_offset, batches.find_first)
     if timestamp != MAX_TIMESTAMP:
-        return old or log.offset_for_timestamp(timestamp, batches.find_first)
-    new = log.max_timestamp(batches.find_first)
+        return old or log.offset_for_timestamp(timestamp, batches.find_first, partition.start_offset)
+    new = log.max_timestamp(batches.find_first, partition.start_offset)
     return new if old is None or (new is not None and new[0] > old[0]) else old
 
 

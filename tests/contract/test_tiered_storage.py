@@ -55,15 +55,15 @@ System = LocalCluster | ApacheKafka
 
 @pytest.fixture(scope="module", params=[1, pytest.param(3, marks=full), pytest.param("apache", marks=full)])
 def system(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[System]:
-    folder = tmp_path_factory.mktemp("bucket")
     if request.param != "apache":
-        settings = {**QUICK, **NEVER_FENCED_ALIVE, "remote.log.storage.url": f"file://{folder}"}
-        with LocalCluster(request.param, 1, settings=settings) as cluster:
+        with LocalCluster(request.param, 1, settings=QUICK | NEVER_FENCED_ALIVE, bucket=True) as cluster:
             yield cluster
         return
     try:
         few = {"share.coordinator.state.topic.num.partitions": "1"}
-        node = ApacheKafka(1, starts_quickly=True, settings=QUICK | few | tiered_storage(folder))
+        node = ApacheKafka(
+            1, starts_quickly=True, settings=QUICK | few | tiered_storage(tmp_path_factory.mktemp("bucket"))
+        )
     except NoKafkaToolsError as error:
         pytest.skip(str(error))
     with closing(node):
@@ -145,7 +145,7 @@ def test_a_tiered_topic_refuses_changes_that_would_lose_its_history(history: Top
 def test_special_offsets(history: Topic) -> None:
     found = [history.list_offset(each) for each in EDGES]
     assert [each.offset for each in found] == [0, 300, 299, 300, 350]
-    assert {(each.timestamp, each.leader_epoch) for each in found} == {(-1, 0)}
+    assert {(each.timestamp, each.leader_epoch) for each in found[:-1]} == {(-1, 0)}
     for timestamp, since in ((EARLIEST_LOCAL, 8), (LATEST_TIERED, 9), (EARLIEST_PENDING, 11)):
         codes = [history.list_offset(timestamp, version=each).error_code for each in (since - 1, since)]
         assert codes == [ErrorCode.UNSUPPORTED_VERSION, 0]

@@ -92,7 +92,7 @@ async def restore(
             restored.settings_left_out = {} if topics else differing
         else:  # before the topics, or a shorter retention could delete their old records at once
             await restore_cluster_settings(admin, manifest, restored)
-        for topic in await _with_lifetime(admin, chosen):
+        for topic in await _with_lifetime(admin, chosen, on_progress):
             count, factor = 0, min(topic.replication_factor, brokers)
             if topic.name not in there and factor < topic.replication_factor:
                 why = "the cluster has no more brokers"
@@ -185,8 +185,13 @@ async def _may_have_topics(admin: AsyncAdmin, visible: Iterable[TopicInfo]) -> b
         return False
 
 
-async def _with_lifetime(admin: AsyncAdmin, topics: list[ArchivedTopic]) -> list[ArchivedTopic]:
-    """Topics get the retention and cleanup policy that they had as their own, if a broker has other defaults."""
+async def _with_lifetime(
+    admin: AsyncAdmin, topics: list[ArchivedTopic], on_progress: Callable[[str], None]
+) -> list[ArchivedTopic]:
+    """Topics get the retention and cleanup policy that they had as their own, if a broker has other defaults.
+
+    In a cluster without a bucket, a tiered topic keeps all its records on the disks.
+    """
     brokers = [broker for broker in (await admin.describe_cluster()).brokers if not broker.fenced]
     defaults = [await _broker_settings(admin, str(broker.broker_id)) for broker in brokers]
 
@@ -197,7 +202,14 @@ async def _with_lifetime(admin: AsyncAdmin, topics: list[ArchivedTopic]) -> list
             if any(each.get(f"log.{name}") != value for each in defaults)
         }
 
-    return [replace(topic, settings={**differing(topic), **topic.settings}) for topic in topics]
+    def own(topic: ArchivedTopic) -> dict[str, str]:
+        settings = {**differing(topic), **topic.settings}
+        has_bucket = all(each.get("remote.log.storage.system.enable") == "true" for each in defaults)
+        if not has_bucket and settings.pop("remote.storage.enable", None) == "true":
+            on_progress(f"{topic.name}: it is not tiered here, because the cluster has no bucket")
+        return settings
+
+    return [replace(topic, settings=own(topic)) for topic in topics]
 
 
 async def _check_groups(admin: AsyncAdmin, manifest: Manifest, topics: Collection[str]) -> None:
