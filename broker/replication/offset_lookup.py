@@ -100,7 +100,8 @@ def _list_offset(
         return _outcome(partition, None, Offset(partition.remote.end_offset - 1)) if has_objects else _NOTHING
     if timestamp == EARLIEST_PENDING_UPLOAD_TIMESTAMP:
         pending = max(partition.start_offset, partition.log.uploaded_below)
-        return _outcome(partition, None, pending) if partition.config.tiered else _NOTHING
+        is_empty = partition.start_offset == partition.high_watermark
+        return _outcome(partition, None, pending) if partition.config.tiered and not is_empty else _NOTHING
     end_offset = partition.log.log_end_offset
     if committed_only:
         end_offset = partition.last_stable_offset if read_committed else partition.high_watermark

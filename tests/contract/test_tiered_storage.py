@@ -154,7 +154,7 @@ def test_special_offsets(history: Topic) -> None:
 def test_special_offsets_while_nothing_is_uploaded(system: System, name: str) -> None:
     assert topic_of(system, f"{name}-plain").create({}).write(150).offsets(*EDGES) == [0, 0, -1, -1, 150]
     topic = topic_of(system, name).create()
-    assert topic.write(0).offsets(*EDGES) == [0, 0, -1, 0, 0]
+    assert topic.write(0).offsets(*EDGES) == [0, 0, -1, -1, 0]
     assert topic.write(10).offsets(*EDGES) == [0, 0, -1, 0, 10]
     assert topic.delete_before(3) == 3 and topic.offsets(*EDGES) == [3, 3, -1, 3, 10]
 
@@ -345,7 +345,7 @@ def test_a_topic_that_is_created_again_has_no_history(topic: Topic) -> None:
     admin = AdminClient({"bootstrap.servers": with_history(topic).servers})
     admin.delete_topics([topic.name])[topic.name].result(30)
     wait_for(lambda: not topic.disk_bytes())
-    assert topic.create().write(0).offsets(*EDGES) == [0, 0, -1, 0, 0]
+    assert topic.create().write(0).offsets(*EDGES) == [0, 0, -1, -1, 0]
     topic.produce(bytes(record_batch([b"-1"] * BATCH, timestamps=YESTERDAY_MS)))
     assert topic.write(200).await_offset(EARLIEST_LOCAL, 100).read(205) == [[-1] * BATCH + ALL[5:205]]
 

@@ -122,7 +122,7 @@ class Topic:
 
     def read(self, count: int, partitions: int = 1, settings: Mapping[str, Any] | None = None) -> list[list[int]]:
         """Returns the numbers of the first `count` records, by partition, as confluent-kafka reads them."""
-        usual = {"group.id": self.name, "auto.offset.reset": "error", "check.crcs": True, "fetch.wait.max.ms": 100}
+        usual = {"group.id": "reader", "auto.offset.reset": "error", "check.crcs": True, "fetch.wait.max.ms": 100}
         with closing(Consumer({"bootstrap.servers": self.servers, **usual, **(settings or {})})) as consumer:
             consumer.assign([TopicPartition(self.name, each, OFFSET_BEGINNING) for each in range(partitions)])
             messages = read_confluent(consumer, count)
