@@ -91,6 +91,7 @@ nav:
           - testing/time.md
           - testing/queues.md
           - testing/schemas.md
+          - testing/object-storage.md
           - testing/client-warnings.md
           - testing/explorer.md
           - testing/other-languages.md

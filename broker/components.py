@@ -124,6 +124,7 @@ class BrokerComponents:
     def build_tiering(self, cluster_id: str) -> None:
         """Call it before the first metadata, if the broker has a bucket."""
         from .bucket.bucket import Bucket, open_store
+        from .tiering.metrics import bucket_families, describe_bucket
         from .tiering.tiering import Tiering
 
         self.tiering = Tiering(
@@ -137,6 +138,8 @@ class BrokerComponents:
             retention_check_interval_ms=self._config.retention_check_interval_ms,
             on_fatal=self._fail,
         )
+        self.metrics.bucket_families = partial(bucket_families, self.tiering)
+        self.service.describe_bucket = partial(describe_bucket, self.tiering, self._config.bucket.url or "", self.image)
 
     def _build_lifecycle(self) -> None:
         config = self._config

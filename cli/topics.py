@@ -12,8 +12,8 @@ from ..client.operations.offsets import offsets_by_time
 from ..client.operations.partitions import name_of
 from ..client.operations.status.health import is_under_replicated
 from ..client.operations.status.problems import line_of, of_topic
-from ..client.operations.status.topic_state import topic_state
-from ..client.operations.units import shown_value
+from ..client.operations.status.topic_state import may_be_tiered, topic_state
+from ..client.operations.units import shown_value, size_text
 from ..client.operations.wording import count_of, id_list
 from ..client.structs import (
     ConfigEntry,
@@ -22,11 +22,13 @@ from ..client.structs import (
     NewPartitions,
     NewTopic,
     PartitionInfo,
+    PartitionTiers,
     Problem,
     ProblemList,
     TopicInfo,
 )
 from ..proto.errors import KafkaError, TopicAlreadyExistsError
+from ..proto.identifiers import TopicPartition
 from .arguments import Topic, plain_settings
 from .commands import command_group
 from .completion import complete_topic
@@ -54,7 +56,9 @@ commands = command_group()
 
 _RARE: Final = ("offline", "adding", "removing", "elr")
 """Columns that are empty for a healthy topic, and then left out."""
+_TIERS_MS_MAX: Final = 3_000
 
+Tiers = dict[TopicPartition, PartitionTiers]
 Configs = Annotated[
     list[str] | None,
     typer.Option(
@@ -153,7 +157,7 @@ def describe_topics(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Show the partitions, leaders, replicas and settings of topics."""
+    """Show the partitions, leaders, replicas and settings of topics, and what tiered topics have in the bucket."""
     with connected_admin(bootstrap_servers) as admin:
         with suggesting(names or (), admin.list_topics):
             topics = admin.describe_topics(names or None)
@@ -163,8 +167,12 @@ def describe_topics(
         resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
         configs = admin.describe_configs(resources) if resources else {}
         full, reported = _cluster_state(admin)
+        tiered = {resource.name for resource in resources if may_be_tiered(configs[resource])}
+        led = [name_of(each) for it in topics if it.name in tiered for each in it.partitions if each.leader is not None]
+        tiers = admin.describe_tiers(led, within_ms=_TIERS_MS_MAX) if led else {}
     if as_json:
-        print_json([_document(topic, configs[entry], reported) for topic, entry in zip(topics, resources, strict=True)])
+        pairs = zip(topics, resources, strict=True)
+        print_json([_document(topic, configs[resource], reported, tiers) for topic, resource in pairs])
         return
     if not topics:
         print("There are no such partitions." if under_replicated or unavailable else "There are no topics.")
@@ -177,6 +185,9 @@ def describe_topics(
         print(f"settings: {', '.join(set_here) or 'all defaults'}")
         columns = ("partition", "leader", "epoch", "replicas", "isr", *_RARE)
         print_table(*without_empty_columns(columns, [_row(partition) for partition in topic.partitions], _RARE))
+        if found_tiers := _tiers_of(topic, tiers):
+            rows = [(number, *each[:-1], size_text(each.bucket_bytes)) for number, each in found_tiers.items()]
+            print_table(("partition", "start", "on disk from", "uploaded below", "in the bucket"), rows)
         if problems := _problems_of(topic, reported):
             say("\n".join(map(line_of, problems)))
             print()
@@ -305,12 +316,17 @@ def _row(partition: PartitionInfo) -> tuple[object, ...]:
     )
 
 
-def _document(topic: TopicInfo, configs: list[ConfigEntry], reported: ProblemList) -> dict[str, Any]:
+def _tiers_of(topic: TopicInfo, tiers: Tiers) -> dict[int, PartitionTiers]:
+    return {each.partition: tiers[name_of(each)] for each in topic.partitions if name_of(each) in tiers}
+
+
+def _document(topic: TopicInfo, configs: list[ConfigEntry], reported: ProblemList, tiers: Tiers) -> dict[str, Any]:
     return {
         "name": topic.name,
         "topic_id": str(topic.topic_id),
         "is_internal": topic.is_internal,
         "partitions": [partition._asdict() for partition in topic.partitions],
+        "tiers": [{"partition": number, **each._asdict()} for number, each in _tiers_of(topic, tiers).items()],
         "configs": {entry.name: {"value": entry.value, "source": entry.source} for entry in configs},
         "problems": [asdict(problem) for problem in _problems_of(topic, reported)],
     }

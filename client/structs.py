@@ -377,6 +377,27 @@ class ProblemList:
     unheard_brokers: tuple[int, ...] = ()  # they serve, but their problems are not known
 
 
+@dataclass(frozen=True, slots=True)
+class BucketInfo:
+    """The object storage of a cluster. `size_bytes` counts the objects of all partitions.
+
+    `restorable_age_ms` is the age of the newest state that can be restored from it, or None if none is known.
+    """
+
+    url: str
+    size_bytes: int
+    restorable_age_ms: int | None
+
+
+class PartitionTiers(NamedTuple):
+    """Where the records of a tiered partition are. The two tiers may overlap."""
+
+    start_offset: int  # the first offset that consumers can read
+    local_start_offset: int  # the first offset on the leader's disk
+    uploaded_end_offset: int  # the first offset that is in none of the partition's objects yet
+    bucket_bytes: int
+
+
 class ClusterInfo(NamedTuple):
     """The cluster, as one broker sees it. `quorum` is None if no active controller can be reached."""
 
@@ -389,6 +410,7 @@ class ClusterInfo(NamedTuple):
     metadata_version_max: int = 0  # the newest level that this broker knows
     problems: ProblemList = ProblemList()  # empty for a user who may not describe the cluster
     is_test_cluster: bool = False  # its brokers were started with --testing
+    bucket: BucketInfo | None = None  # None without one, and for a user who may not describe the cluster
 
 
 class Reassignment(NamedTuple):

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from ..client.operations.status.topic_state import may_be_tiered
 from ..client.operations.units import plain_value, readable_value, size_text
 from ..client.structs import ConfigEntry
 
@@ -17,6 +18,7 @@ _NO_LIMIT_VALUES: Final = {
 }
 """Values that mean "no limit", other than those of durations and sizes, which `readable_value` handles."""
 _COMMON: Final = ("retention.ms", "retention.bytes", "cleanup.policy", "min.insync.replicas", "max.message.bytes")
+_COMMON_IF_TIERED: Final = ("local.retention.ms", "local.retention.bytes", *_COMMON)
 
 
 class TopicSettings(NamedTuple):
@@ -28,16 +30,16 @@ class TopicSettings(NamedTuple):
     without_effect: list[ConfigEntry]
 
 
-def topic_settings(entries: Iterable[ConfigEntry]) -> TopicSettings:
-    parts = TopicSettings([], [], [], [])
+def topic_settings(entries: Sequence[ConfigEntry]) -> TopicSettings:
+    parts, common = TopicSettings([], [], [], []), _COMMON_IF_TIERED if may_be_tiered(entries) else _COMMON
     for entry in sorted(entries, key=lambda each: (each.source != "TOPIC", each.name)):
         if entry.source != "DEFAULT":
             parts.changed.append(entry)
         elif _has_no_effect(entry):
             parts.without_effect.append(entry)
         else:
-            (parts.common if entry.name in _COMMON else parts.others).append(entry)
-    parts.common.sort(key=lambda each: _COMMON.index(each.name))
+            (parts.common if entry.name in common else parts.others).append(entry)
+    parts.common.sort(key=lambda each: common.index(each.name))
     return parts
 
 

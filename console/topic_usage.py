@@ -16,7 +16,7 @@ from ..client import AsyncAdmin
 from ..client.consume.positions import EARLIEST, LATEST
 from ..client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ..client.operations.partitions import name_of
-from ..client.structs import OffsetAndMetadata, TopicInfo
+from ..client.structs import OffsetAndMetadata, PartitionTiers, TopicInfo
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from .site import OFFSETS_MS_MAX, if_allowed
@@ -68,6 +68,14 @@ async def offsets_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> Offsets:
     with suppress(KafkaError):  # a topic has just been deleted, or the visitor has lost a right
         return Offsets(await offsets_by_time_within(admin, led, [EARLIEST, LATEST], OFFSETS_MS_MAX))
     return Offsets({})
+
+
+async def tiers_of(admin: AsyncAdmin, topic: TopicInfo) -> dict[int, PartitionTiers]:
+    """Returns the tiers by partition. It is empty if the topic is not tiered."""
+    led = [name_of(each) for each in topic.partitions if each.leader is not None]
+    with suppress(KafkaError):
+        return {name.partition: it for name, it in (await admin.describe_tiers(led, within_ms=OFFSETS_MS_MAX)).items()}
+    return {}
 
 
 async def sizes_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> dict[str, int]:

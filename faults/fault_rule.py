@@ -26,6 +26,10 @@ ActionKind = Literal[
 _ENDS_BY_ITSELF: Final = frozenset(
     ["error", "lose_request", "lose_response", "no_response", "delay", "late", "throttle"]
 )
+BUCKET: Final = "Bucket"
+"""Stands for an API in the faults of a broker's calls to its bucket. Faults without an API do not hit those."""
+BUCKET_FAULTS: Final = {"lose_request": "down", "delay": "slow", "error": "damage", "lose_response": "lose_response"}
+"""The kinds of actions that apply to them, and their names in `klamm.bucket`."""
 
 
 class RequestFilter(TypedDict, total=False):
@@ -161,6 +165,9 @@ class FaultRule:
 
     def as_code(self) -> str:
         """The line that adds this fault in a test, such as `klamm.on("Produce", nth=2).lose_response()`."""
+        if self.selector.api == BUCKET and self.action.kind in BUCKET_FAULTS:
+            argument = self.selector.topic or self.action.seconds
+            return f"klamm.bucket.{BUCKET_FAULTS[self.action.kind]}({_literal(argument) if argument else ''})"
         return f"{self.selector.as_code()}.{self.action.as_code()}"
 
 

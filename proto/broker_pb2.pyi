@@ -539,6 +539,7 @@ class PartitionListOffsetsResponse(_message.Message):
     OFFSET_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     CURRENT_LEADER_FIELD_NUMBER: _builtins.int
+    TIERS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     error_code: _builtins.int
@@ -550,6 +551,10 @@ class PartitionListOffsetsResponse(_message.Message):
     leader_epoch: _builtins.int
     @_builtins.property
     def current_leader(self) -> Global___LeaderHint: ...
+    @_builtins.property
+    def tiers(self) -> Global___PartitionTiers:
+        """only for the timestamp -4 (the first offset on the disk), and only in a tiered topic"""
+
     def __init__(
         self,
         *,
@@ -561,14 +566,40 @@ class PartitionListOffsetsResponse(_message.Message):
         offset: _builtins.int = ...,
         leader_epoch: _builtins.int = ...,
         current_leader: Global___LeaderHint | None = ...,
+        tiers: Global___PartitionTiers | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["current_leader", b"current_leader"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["current_leader", b"current_leader", "tiers", b"tiers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["current_leader", b"current_leader", "error_code", b"error_code", "error_message", b"error_message", "leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition", "timestamp", b"timestamp", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["current_leader", b"current_leader", "error_code", b"error_code", "error_message", b"error_message", "leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition", "tiers", b"tiers", "timestamp", b"timestamp", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PartitionListOffsetsResponse: _TypeAlias = PartitionListOffsetsResponse  # noqa: Y015
+
+@_typing.final
+class PartitionTiers(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    UPLOADED_END_OFFSET_FIELD_NUMBER: _builtins.int
+    BUCKET_BYTES_FIELD_NUMBER: _builtins.int
+    start_offset: _builtins.int
+    uploaded_end_offset: _builtins.int
+    bucket_bytes: _builtins.int
+    def __init__(
+        self,
+        *,
+        start_offset: _builtins.int = ...,
+        uploaded_end_offset: _builtins.int = ...,
+        bucket_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bucket_bytes", b"bucket_bytes", "start_offset", b"start_offset", "uploaded_end_offset", b"uploaded_end_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PartitionTiers: _TypeAlias = PartitionTiers  # noqa: Y015
 
 @_typing.final
 class ListOffsetsResponse(_message.Message):
@@ -930,6 +961,7 @@ class DescribeClusterResponse(_message.Message):
     METADATA_VERSION_MAX_FIELD_NUMBER: _builtins.int
     IS_TEST_CLUSTER_FIELD_NUMBER: _builtins.int
     OWN_PROBLEMS_FIELD_NUMBER: _builtins.int
+    BUCKET_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     broker_id: _builtins.int
     """who answers"""
@@ -952,6 +984,10 @@ class DescribeClusterResponse(_message.Message):
     def own_problems(self) -> _problems_pb2.ProblemReport:
         """of this broker; absent for clients that may not describe the cluster"""
 
+    @_builtins.property
+    def bucket(self) -> Global___BucketDescription:
+        """absent for those too, and if the broker has no bucket"""
+
     def __init__(
         self,
         *,
@@ -964,14 +1000,42 @@ class DescribeClusterResponse(_message.Message):
         metadata_version_max: _builtins.int = ...,
         is_test_cluster: _builtins.bool = ...,
         own_problems: _problems_pb2.ProblemReport | None = ...,
+        bucket: Global___BucketDescription | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bucket", b"bucket", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "is_test_cluster", b"is_test_cluster", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "brokers", b"brokers", "bucket", b"bucket", "cluster_id", b"cluster_id", "is_test_cluster", b"is_test_cluster", "metadata_end_offset", b"metadata_end_offset", "metadata_version", b"metadata_version", "metadata_version_max", b"metadata_version_max", "own_problems", b"own_problems", "quorum", b"quorum"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeClusterResponse: _TypeAlias = DescribeClusterResponse  # noqa: Y015
+
+@_typing.final
+class BucketDescription(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    URL_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    RESTORABLE_AGE_MS_FIELD_NUMBER: _builtins.int
+    url: _builtins.str
+    size_bytes: _builtins.int
+    """of the objects of all partitions"""
+    restorable_age_ms: _builtins.int
+    """of the newest state that can be restored; -1: this broker knows of none"""
+    def __init__(
+        self,
+        *,
+        url: _builtins.str = ...,
+        size_bytes: _builtins.int = ...,
+        restorable_age_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["restorable_age_ms", b"restorable_age_ms", "size_bytes", b"size_bytes", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BucketDescription: _TypeAlias = BucketDescription  # noqa: Y015
 
 @_typing.final
 class CreateTopicsRequest(_message.Message):

@@ -167,9 +167,11 @@ class DigestReplicaResponse(_message.Message):
     READ_BYTES_FIELD_NUMBER: _builtins.int
     DAMAGE_END_OFFSET_FIELD_NUMBER: _builtins.int
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
+    START_OFFSET_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     error_message: _builtins.str
     log_start_offset: _builtins.int
+    """of this disk"""
     high_watermark: _builtins.int
     last_stable_offset: _builtins.int
     size_bytes: _builtins.int
@@ -185,6 +187,8 @@ class DigestReplicaResponse(_message.Message):
     damage_end_offset: _builtins.int
     """not 0: the read has stopped at next_offset because damage reaches up to here"""
     log_end_offset: _builtins.int
+    start_offset: _builtins.int
+    """for clients; a tiered topic may begin in the bucket"""
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___DigestEntry]: ...
     def __init__(
@@ -204,10 +208,11 @@ class DigestReplicaResponse(_message.Message):
         read_bytes: _builtins.int = ...,
         damage_end_offset: _builtins.int = ...,
         log_end_offset: _builtins.int = ...,
+        start_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["damage_end_offset", b"damage_end_offset", "digest", b"digest", "entries", b"entries", "error_code", b"error_code", "error_message", b"error_message", "high_watermark", b"high_watermark", "is_compacted", b"is_compacted", "last_stable_offset", b"last_stable_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "read_bytes", b"read_bytes", "size_bytes", b"size_bytes", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["damage_end_offset", b"damage_end_offset", "digest", b"digest", "entries", b"entries", "error_code", b"error_code", "error_message", b"error_message", "high_watermark", b"high_watermark", "is_compacted", b"is_compacted", "last_stable_offset", b"last_stable_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "read_bytes", b"read_bytes", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from ..faults.seen_request import SeenPartition, SeenRequest
     from ..proto.client_warnings.catalog import ClientWarning, WarningKind
     from .async_waits import async_eventually, async_wait_until
+    from .bucket import Bucket
     from .delivery_checks import DeliveryError
     from .faults import AsyncFault
     from .group import AsyncGroup, Group
@@ -40,6 +41,7 @@ _LAZY = {
     "..faults.seen_request": "SeenPartition SeenRequest",
     "..proto.client_warnings.catalog": "ClientWarning WarningKind",
     ".async_waits": "async_eventually async_wait_until",
+    ".bucket": "Bucket",
     ".delivery_checks": "DeliveryError",
     ".faults": "AsyncFault",
     ".group": "AsyncGroup Group",
@@ -60,6 +62,7 @@ __all__ = [
     "AsyncProgram",
     "AsyncQueue",
     "AsyncTopic",
+    "Bucket",
     "ClientWarning",
     "DeadLetter",
     "DeliveryError",

@@ -10,7 +10,7 @@ from typing import Any, Self
 from ..deploy.control.fault import Fault
 from ..deploy.control.rule_check import check_broker
 from ..deploy.machine.errors import ClusterStateError
-from ..faults.fault_rule import Action, FaultRule, Selector
+from ..faults.fault_rule import BUCKET, Action, FaultRule, Selector
 from .fault_target import Added, FaultTarget
 from .interruption import Interruption
 from .kit_client import KitClient
@@ -42,6 +42,8 @@ class Faults:
             fault: Fault = Interruption(self._client, self._programs, fault_id, rule, program)
         else:
             fault = Fault(control, fault_id, rule, self._client.waits)
+        # A test may well show that its program needs nothing from a bucket that is down or slow.
+        fault.is_optional = rule.selector.api == BUCKET and rule.action.kind in ("lose_request", "delay")
         self._added.append(fault)
         return fault
 

@@ -27,6 +27,7 @@ from ..proto.client_warnings.catalog import ClientWarning
 from ..proto.errors import KafkaError
 from .assertions import Assertions
 from .bad_record import BadRecord, BadRecordKind
+from .bucket import Bucket
 from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
 from .cluster_rules import first_rules
 from .environment import Addresses, login_variables, variables_for
@@ -67,12 +68,14 @@ class Kit(Assertions):
         controllers: int = 1,
         settings: Mapping[str, object] | None = None,
         secure: bool = False,
+        bucket: bool | str = False,
         spare: bool = True,
     ) -> None:
         """Without a `cluster`, the kit has one of its own, which `with` starts and removes.
 
         `settings` are any of docs/reference/configuration.md. With `secure`, clients need TLS, a login and rights. With
-        `spare=False`, no further cluster is started ahead for a next test.
+        `bucket`, topics can be tiered; give a URL, or True for a temporary folder. With `spare=False`,
+        no further cluster is started ahead for a next test.
         """
         self._owns_cluster = cluster is None
         self._is_attached = False
@@ -81,6 +84,7 @@ class Kit(Assertions):
             controllers,
             settings={**TEST_SETTINGS, **as_texts(settings or {})},
             secure=secure,
+            bucket=bucket,
             testing=True,
             spare=spare,
         )
@@ -432,6 +436,15 @@ class Kit(Assertions):
         __tracebackhide__ = True
         return self.add_fault(slow_broker(broker, seconds))
 
+    @property
+    def bucket(self) -> Bucket[Fault]:
+        """The faults of the bucket: `with klamm.bucket.down():`. See docs/testing/object-storage.md.
+
+        :raises ClusterStateError: the cluster has none
+        """
+        __tracebackhide__ = True
+        return Bucket(self.cluster, self.add_fault)
+
     def unfired_faults(self) -> list[Fault]:
         """Returns the faults that have hit no request and are not optional. They fail the test."""
         return self._faults.unfired()
@@ -521,6 +534,12 @@ class AsyncKit(Twin[Kit]):
         """Like `Kit.slow_broker`."""
         __tracebackhide__ = True
         return self.add_fault(slow_broker(broker, seconds))
+
+    @property
+    def bucket(self) -> Bucket[AsyncFault]:
+        """Like `Kit.bucket`."""
+        __tracebackhide__ = True
+        return Bucket(self._kit.cluster, self.add_fault)
 
     def topic(
         self,

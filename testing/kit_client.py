@@ -99,7 +99,7 @@ class KitClient:
         request = DigestReplicaRequest(topic=partition.topic, partition=partition.partition)
         found = self._call_leader(partition, "DigestReplica", request)
         _check(found, partition)
-        return LogBounds(found.log_start_offset, found.last_stable_offset, found.high_watermark, found.log_end_offset)
+        return LogBounds(found.start_offset, found.last_stable_offset, found.high_watermark, found.log_end_offset)
 
     def fetch(self, partition: TopicPartition, offset: int, *, committed: bool) -> tuple[list[Record], int]:
         """Returns the next records from `offset` on, and the offset at which to go on. With `committed`, those of open

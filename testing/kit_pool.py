@@ -162,6 +162,7 @@ class KitPool:
             controllers=options.controllers,
             settings=options.settings,
             secure=options.secure,
+            bucket=options.bucket,
             spare=options.isolated,
         )
         kit._variables = self.variables

@@ -11,7 +11,7 @@ from ..deploy.machine.settings import as_texts
 from .environment import KAFKA_PLACEHOLDER, USUAL_VARIABLES
 
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
-_MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "isolated")
+_MARK_ARGUMENTS: Final = ("brokers", "controllers", "settings", "secure", "bucket", "isolated")
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +22,7 @@ class ClusterOptions:
     controllers: int = 1
     settings: Mapping[str, str] = field(default_factory=dict)
     secure: bool = False
+    bucket: bool | str = False
     isolated: bool = False
 
     def __post_init__(self) -> None:

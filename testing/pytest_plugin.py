@@ -81,6 +81,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "linelist",
     )
     parser.addini("klamm_settings", 'settings of the cluster, such as "num.partitions=3"', "linelist")
+    parser.addini("klamm_bucket", "give the cluster a bucket, for tiered topics and restores", "bool", default=False)
     warning_report.add_options(parser, group)
 
 
@@ -100,8 +101,9 @@ def pytest_configure(config: pytest.Config) -> None:
     """Registers the mark."""
     config.addinivalue_line(
         "markers",
-        "klamm(brokers=3, controllers=1, settings={}, secure=False, isolated=False): choose the cluster of the fixture "
-        "klamm; a secure one needs TLS, a login and rights, and an isolated one is new for this test",
+        "klamm(brokers=3, controllers=1, settings={}, secure=False, bucket=False, isolated=False): choose the cluster "
+        "of the fixture klamm; a secure one needs TLS, a login and rights, one with a bucket can have tiered topics, "
+        "and an isolated one is new for this test",
     )
     warning_report.configure(config)
 
@@ -128,7 +130,7 @@ def _pool(config: pytest.Config) -> KitPool:
     if _POOL not in config.stash:
         try:
             settings = parse_settings(config.getini("klamm_settings"))
-            options = ClusterOptions(*_size(config), settings)
+            options = ClusterOptions(*_size(config), settings, bucket=config.getini("klamm_bucket"))
             topics, variables = parse_topics(config.getini("klamm_topics")), parse_variables(config.getini("klamm_env"))
         except (ValueError, TypeError) as error:
             raise pytest.UsageError(f"klamm: {error}") from None

@@ -12,6 +12,7 @@ from ..deploy.machine.settings import as_texts
 from ..proto.errors import TopicAlreadyExistsError, UnknownTopicOrPartitionError
 from ..proto.identifiers import TopicPartition
 from ..schemas.wire_format import subject_of
+from .bucket import bucket_url, move_to_bucket
 from .kit_client import CHANGE_TIMEOUT_MS, KitClient
 from .leaders import move_leader
 from .record import Headers, Record, Timestamp, seeds
@@ -175,6 +176,23 @@ class Topic:
         self._check_partition(partition, len(self._partitions(timeout_s)))
         return move_leader(self._client, TopicPartition(self.name, partition), to, timeout_s)
 
+    def move_to_bucket(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Makes the topic tiered, uploads its records, and drops them from the disks, so that consumers read them from
+        the bucket. Records from the first open transaction on stay.
+
+        :raises ClusterStateError: the cluster has no bucket
+        :raises KafkaError: the topic cannot be tiered, for example because it is compacted
+        """
+        __tracebackhide__ = True
+        client = self._client
+        bucket_url(client.cluster)
+        ensure_topic(client, self.name, settings={"remote.storage.enable": True})
+        wait_for(client.look_for_markers, "the markers of transactions", timeout_s)
+        bounds = [
+            wait_for(partial(client.bounds, it), f"{it}'s leader", timeout_s) for it in self._partitions(timeout_s)
+        ]
+        move_to_bucket(client, self.name, [each.last_stable_offset for each in bounds], timeout_s)
+
     def _partitions(self, timeout_s: float) -> list[TopicPartition]:
         """Returns the topic's partitions. If the topic was deleted, for example by `Kit.reset`, it is created again."""
         found = wait_for(lambda: described(self._client, self.name), "a broker", timeout_s)
@@ -205,6 +223,7 @@ class AsyncTopic(Twin[Topic]):
     wait_for = awaitable(Topic.wait_for)
     leader = awaitable(Topic.leader)
     move_leader = awaitable(Topic.move_leader)
+    move_to_bucket = awaitable(Topic.move_to_bucket)
 
 
 class TopicReader:

@@ -98,12 +98,12 @@ class Downloads:
             self._begin(download, on_outcome)
         return True
 
-    def forget_unused(self) -> None:
+    def forget_unused(self, *, at_once: bool = False) -> None:
         """Call it every second or so."""
         now_ms = self._clock.monotonic_ms()
         for each in tuple(self._downloads.values()):
             kept_ms = _UNUSED_MS_MAX if isinstance(each.outcome, Batches) else RETRY_MS
-            if each.outcome is not None and now_ms - max(each.arrived_ms, each.used_ms) > kept_ms:
+            if each.outcome is not None and (at_once or now_ms - max(each.arrived_ms, each.used_ms) > kept_ms):
                 self._forget(each)
 
     async def close(self) -> None:

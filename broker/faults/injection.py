@@ -45,6 +45,11 @@ class FaultInjection:
         self._agent.commands[FINISH_CREATIONS] = lambda _: creation.finish()
         groups = GroupCommands(components.groups)
         self._agent.commands.update(group_evict=groups.evict, group_rebalance=groups.rebalance)
+        bucket = None
+        if components.tiering is not None:
+            from .bucket import BucketCommands  # a cluster without a bucket imports none of its code
+
+            bucket = BucketCommands(self._agent, components.tiering, components.replica_manager)
         self._time_travel = TimeCommands(
             self._agent,
             config=self._config,
@@ -56,6 +61,7 @@ class FaultInjection:
             share_manager=components.share_manager,
             movers=components.movers,
             is_connected=components.is_connected,
+            bucket=bucket,
         )
         self._time_travel.start()
         await self._agent.start()

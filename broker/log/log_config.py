@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ...cluster.topic_config import SEGMENT_BYTES, TopicConfig
@@ -67,6 +67,11 @@ class LogConfig:
             writes_log_start=bool(topic_config.delay_topic_id),
             is_tiered=topic_config.tiered,
         )
+
+    @classmethod
+    def of_both_tiers(cls, topic_config: TopicConfig) -> LogConfig:
+        """The same with the retentions of the whole partition, instead of those of the disk."""
+        return cls.from_topic_config(replace(topic_config, remote_storage_enable=False))
 
 
 UNKNOWN_CONFIG: Final = LogConfig(retention_ms=None, is_known=False)

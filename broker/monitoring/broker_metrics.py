@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from typing import Any, Final
 
 from ...cluster.process.monitoring.budget_metrics import budget_families
@@ -75,6 +75,7 @@ class BrokerMetrics:
         self._per_partition = per_partition
         self._security = security
         self.queues = QueueMetrics(groups, partitions.problems)
+        self.bucket_families: Callable[[], Iterable[Family]] = tuple
 
     def families(self) -> Iterator[Family]:
         yield gauge(
@@ -96,6 +97,7 @@ class BrokerMetrics:
         yield from replica_families(self._partitions)
         yield from traffic_families(self._partitions)
         yield from self._disk()
+        yield from self.bucket_families()
         yield from problem_families("broker", self._partitions.problems)
         yield counter(
             "klamm_repaired_bytes_total",

@@ -57,6 +57,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
 
     def __init__(self, commands: AdminCommands) -> None:
         self._commands = commands
+        self.describe_bucket: Callable[[], broker_pb2.BucketDescription | None] = lambda: None
 
     def _image(self) -> MetadataImage:
         return self._commands.image()
@@ -120,11 +121,12 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
         self, request: broker_pb2.DescribeClusterRequest, context: Context
     ) -> broker_pb2.DescribeClusterResponse:
         """Everybody may know the brokers, as over Kafka's protocol. The rest is for operators."""
-        quorum = problems = None
+        quorum = problems = bucket = None
         client = self._parts.seen_by(context)
         if client.allows(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
             quorum = await self._commands.controller.describe_quorum()
             problems = self._parts.replica_manager.partitions.problems.summary()
+            bucket = self.describe_bucket()
         image = self._image()
         disks = {disk.broker_id: disk for disk in quorum.disks} if quorum is not None else {}
         response = broker_pb2.DescribeClusterResponse(
@@ -139,6 +141,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             metadata_version_max=METADATA_VERSION,
             is_test_cluster=self._parts.replica_manager.log_dirs.is_for_tests,
             own_problems=problems,
+            bucket=bucket,
         )
         for report in (response.own_problems, response.quorum.problems):
             hide_topics(report, client.rights.sees_topic)

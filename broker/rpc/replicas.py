@@ -156,6 +156,7 @@ async def digest_replica(partitions: Partitions, request: DigestReplicaRequest) 
     except KafkaError as error:
         return DigestReplicaResponse(error_code=error.error_code, error_message=str(error))
     response.log_start_offset = log.log_start_offset
+    response.start_offset = partition.start_offset
     response.log_end_offset = log.log_end_offset
     response.high_watermark = high_watermark
     response.last_stable_offset = last_stable_offset

@@ -33,14 +33,15 @@ from ..access.throttle import ClientThrottle
 from ..access.view import ClientView
 from ..groups.coordinator import GroupCoordinator
 from ..membership.producer_ids import ProducerIds
-from ..replication.partition_request import Fetch as ReplicaFetch
 from ..replication.partition_request import (
+    EARLIEST_LOCAL_TIMESTAMP,
     FetchOutcome,
     ListOffsetOutcome,
     PartitionFetch,
     PartitionProduce,
     ProduceOutcome,
 )
+from ..replication.partition_request import Fetch as ReplicaFetch
 from ..replication.replica_manager import ReplicaManager
 from ..replication.transactions.verification import ProducerTransaction
 from ..security.authorizer import Authorizer
@@ -431,6 +432,18 @@ class BrokerService(
             offset=NONE_ID if outcome.offset is None else outcome.offset,
             leader_epoch=NONE_ID if outcome.leader_epoch is None else outcome.leader_epoch,
             current_leader=self._hint(outcome.error, partition.topic, partition.partition),
+            tiers=self._tiers(partition)
+            if partition.timestamp == EARLIEST_LOCAL_TIMESTAMP and not outcome.error
+            else None,
+        )
+
+    def _tiers(self, asked: broker_pb2.PartitionListOffsetsRequest) -> broker_pb2.PartitionTiers | None:
+        partition = self._parts.replica_manager.partitions.get(asked.topic, asked.partition)
+        if partition is None or not partition.config.tiered:
+            return None
+        start, record = partition.start_offset, partition.remote
+        return broker_pb2.PartitionTiers(
+            start_offset=start, uploaded_end_offset=max(start, record.end_offset), bucket_bytes=record.size_bytes
         )
 
     def _hint(self, error: ErrorCode, topic: str, partition: int) -> broker_pb2.LeaderHint | None:

@@ -9,6 +9,7 @@ from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition, TopicPartition
 from ...proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
+from ..log.log_config import LogConfig
 from ..replication.partition_request import LATEST_TIMESTAMP
 from .snapshot_codec import decode_snapshot
 from .state_requests import partition_of, progress_message
@@ -69,9 +70,20 @@ class LeaderAnswers:
         """True if all records up to this offset have reached half of the topic's retention."""
         named = TopicPartition(self._image().topic_names.get(partition.topic_id, ""), partition.partition)
         replica = self._replicas.partitions.get(*named)
-        if replica is None or not replica.log.applies_retention or replica.log.config.retention_ms is None:
+        if replica is None or not replica.log.applies_retention:
             return False
-        since_ms = self._manager.context.clock.wall_ms() - replica.log.config.retention_ms // 2
+        log = replica.log
+        retention_ms = (LogConfig.of_both_tiers(replica.config) if log.config.is_tiered else log.config).retention_ms
+        if retention_ms is None:
+            return False
+        since_ms = self._manager.context.clock.wall_ms() - retention_ms // 2
+        if replica.history is not None and replica.start_offset < log.log_start_offset:
+            # A search by time would download a block each time, and wait for the bucket.
+            if offset >= log.log_start_offset:
+                return 0 <= log.segments.containing(offset).largest[0] < since_ms
+            listed = replica.history.known_list
+            block = None if listed is None else next(listed.blocks_from(offset), None)
+            return block is not None and 0 <= block.max_timestamp < since_ms
         newer = await self._replicas.list_offset(named, max(since_ms, 0), None)
         return not newer.error and (newer.offset is None or newer.offset > offset)
 

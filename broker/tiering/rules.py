@@ -50,13 +50,7 @@ def retained_from(
 
     `rest_on_disk` begins where the objects end, so each byte counts once. See `deletable_segments` for `now_ms`.
     """
-    parts = [
-        SegmentAge(
-            Offset(end_of(each)), records_bytes_of(each), max(it.max_timestamp for it in each.blocks), each.created_ms
-        )
-        for each in objects
-    ]
-    parts += rest_on_disk
+    parts = [*ages_of(objects), *rest_on_disk]
     count = deletable_segments(
         parts,
         now_ms=now_ms,
@@ -66,3 +60,13 @@ def retained_from(
         retention_bytes=config.retention_bytes if config.deleted and config.retention_bytes >= 0 else None,
     )
     return parts[count - 1].end_offset if count else 0
+
+
+def ages_of(objects: Sequence[RemoteObject]) -> list[SegmentAge]:
+    """For retention, an object is like a segment."""
+    return [
+        SegmentAge(
+            Offset(end_of(each)), records_bytes_of(each), max(it.max_timestamp for it in each.blocks), each.created_ms
+        )
+        for each in objects
+    ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+from collections import Counter
 from collections.abc import Callable, Coroutine, Hashable
 from random import Random
 from typing import Any, Final
@@ -23,12 +24,14 @@ from ..bucket.downloads import Downloads
 from ..bucket.history import History
 from ..bucket.objects import blocks_of
 from ..bucket.store import BucketError, UnreadableObjectError
+from ..log.disk_gauge import DiskGauge
 from ..membership.metadata_follower import MetadataFollower
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from ..replication.problems import ProblemKind
 from ..replication.replica_manager import ReplicaManager
 from ..replication.streams.command_sender import Submit
+from .rules import Backlog, is_upload_due
 from .sweep import sweep
 from .uploader import Uploader
 
@@ -37,6 +40,8 @@ logger = logging.getLogger(__name__)
 BEHIND_MS_MAX: Final = 30_000
 """Uploads that fail for this long are a fault. So are slow ones, after `SLOW_MS_MAX`."""
 SLOW_MS_MAX: Final = 300_000
+_BACKLOG_SHARE_MAX: Final = 0.1
+"""Of a disk's free space. Fast producers can fill a small disk before those times are over."""
 _REVIEW_MS_MAX: Final = 30_000
 _SWEEP_MS_MAX: Final = 3_600_000
 """A put may land after the sweep that would have deleted it."""
@@ -134,6 +139,15 @@ class Tiering:
                 self._lead(partition, partition.leader, partition.history, is_review)
         self._report_backlog(now_ms)
         self.downloads.forget_unused()
+
+    def start_afresh(self) -> None:
+        """Forgets what was read from the bucket, and tries again what has failed. For the faults of a test cluster."""
+        self.downloads.forget_unused(at_once=True)
+        for history in filter(None, (each.history for each in self._partitions.by_key.values())):
+            history.damaged.clear()
+            history.list_error = None
+        for uploader in self.uploaders.values():
+            uploader.retry_now()
 
     def _lead(self, partition: Partition, leader: LeaderReplica, history: History, is_review: bool) -> None:
         if (uploader := self.uploaders.get(partition)) is None:
@@ -239,6 +253,17 @@ class Tiering:
         )
         problems.report(*name, ProblemKind.BUCKET_DAMAGED, message, first_offset=first_offset, end_offset=end_offset)
 
+    def _is_filling_a_disk(self) -> bool:
+        """Followers count too, because their disks may be smaller. An active segment is not due yet."""
+        waiting: Counter[DiskGauge] = Counter()
+        for partition in self._partitions.by_key.values():
+            log, config = partition.log, partition.config
+            if config.tiered and not config.remote_log_copy_disable:
+                size_bytes = sum(each.size for each in log.segments.from_offset(log.uploaded_below)[:-1])
+                if size_bytes and is_upload_due(config, Backlog(size_bytes, 0, ends_segment=True)):
+                    waiting[log.disk] += size_bytes
+        return any(size_bytes > _BACKLOG_SHARE_MAX * disk.free_bytes for disk, size_bytes in waiting.items())
+
     def _report_backlog(self, now_ms: int) -> None:
         behind = [
             each
@@ -246,12 +271,16 @@ class Tiering:
             if each.behind_since_ms is not None
             and now_ms - each.behind_since_ms >= (BEHIND_MS_MAX if each.error else SLOW_MS_MAX)
         ]
-        if not behind:
+        if behind:
+            reason = next((each.error for each in behind if each.error), "the bucket is slower than the producers")
+            finding = f"The uploads of {len(behind)} partitions are behind ({reason[:250]})."
+        elif self._is_filling_a_disk():
+            finding = "Records that wait for their upload take more than a tenth of a disk's free space."
+        else:
             self._partitions.problems.clear("", NONE_ID, ProblemKind.UPLOADS_BEHIND)
             return
-        reason = next((each.error for each in behind if each.error), "the bucket is slower than the producers")
         message = (
-            f"The uploads of {len(behind)} partitions are behind ({reason[:250]}). The disks keep these records beyond "
-            "their local retention, and refuse writes when they are full."
+            f"{finding} The disks keep these records beyond their local retention, and refuse writes when they are "
+            "full. Check the bucket and the network to it, or add space."
         )
         self._partitions.problems.report("", NONE_ID, ProblemKind.UPLOADS_BEHIND, message)

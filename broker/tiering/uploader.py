@@ -101,6 +101,9 @@ class Uploader:
             return True
         return self.is_review_due and (partition.remote.is_tiered or bool(partition.remote.newest))
 
+    def retry_now(self) -> None:
+        self._retry_ms = 0
+
     def _is_upload_due(self) -> bool:
         partition, log = self.partition, self._log
         offset, stable_offset = max(partition.remote.end_offset, log.log_start_offset), partition.last_stable_offset
@@ -118,9 +121,10 @@ class Uploader:
     @property
     def backlog_bytes(self) -> int:
         """The size of what is on the disk, and in none of the partition's objects."""
-        return sum(each.size_bytes for each in self._rest_on_disk())
+        return sum(each.size_bytes for each in self.rest_on_disk())
 
-    def _rest_on_disk(self) -> list[SegmentAge]:
+    def rest_on_disk(self) -> list[SegmentAge]:
+        """Returns the segments, or their parts, that come after the partition's objects."""
         log = self._log
         offset = max(self.partition.remote.end_offset, log.log_start_offset)
         if offset >= log.log_end_offset:
@@ -194,7 +198,7 @@ class Uploader:
         if old.is_tiered and self.is_review_due:
             end = Offset(min(partition.high_watermark, log.damage.repairable_from()))
             now_ms = confirmed_wall_ms(self._host.clock)
-            start = retained_from(partition.config, objects, self._rest_on_disk(), now_ms=now_ms, high_watermark=end)
+            start = retained_from(partition.config, objects, self.rest_on_disk(), now_ms=now_ms, high_watermark=end)
         new = self._record(old, objects, max(start, old.start_offset))
         if new.size_bytes != old.size_bytes or (old.is_tiered and new.start_offset != old.start_offset):
             return new

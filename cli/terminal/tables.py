@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ...client.operations.status.cluster_status import CONTROLLER, ClusterStatus, NodeStatus, TopicStatus
+from ...client.operations.status.cluster_status import CONTROLLER, ClusterStatus, NodeStatus, TopicStatus, bucket_line
 from .output import print_table, say, without_empty_columns
 
 HEALTHY_TOPICS_SHOWN: Final = 20
@@ -32,6 +32,8 @@ def print_status(status: ClusterStatus) -> None:
         print("topics: unknown, because no broker responds")
     else:
         _print_topics(status.topics)
+    if status.bucket is not None:
+        print(f"bucket: {bucket_line(status.bucket)}")
     for note in status.notes:
         say(f"Note: {note}")
 

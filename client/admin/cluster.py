@@ -29,7 +29,7 @@ from ..config import admin_config
 from ..network.cluster_client import ClusterClient
 from ..network.every_broker import ask_every_broker
 from ..network.loop_thread import loop_thread
-from ..network.metadata_cache import broker_info, partition_info
+from ..network.metadata_cache import broker_info, bucket_info, partition_info
 from ..network.problems import problem_list
 from ..network.quorum import quorum_info
 from ..structs import (
@@ -174,6 +174,7 @@ class AsyncAdmin(
             metadata_version_max=response.metadata_version_max,
             problems=problem_list(None if quorum is None else response.quorum, [response]),
             is_test_cluster=response.is_test_cluster,
+            bucket=bucket_info([response]),
         )
 
     async def describe_configs(
@@ -535,6 +536,7 @@ class Admin:
     delete_consumer_group_offsets = _blocking(AsyncAdmin.delete_consumer_group_offsets)
     remove_members_from_consumer_group = _blocking(AsyncAdmin.remove_members_from_consumer_group)
     list_offsets = _blocking(AsyncAdmin.list_offsets)
+    describe_tiers = _blocking(AsyncAdmin.describe_tiers)
 
     ensure_queue = _blocking(AsyncAdmin.ensure_queue)
     list_share_groups = _blocking(AsyncAdmin.list_share_groups)

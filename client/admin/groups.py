@@ -219,6 +219,9 @@ class AsyncGroupAdmin:
         """Returns offsets by time: ms since 1970, -2 for the earliest offset, -1 for the end. None means that there is
         no such record.
 
+        -3 is the record with the largest timestamp. For tiered topics, -4 is the first offset on the leader's disk, -5
+        the last one in the bucket, and -6 the first one that is not uploaded.
+
         :param within_ms: after this time, return what is known, without the other partitions
         :raises KafkaTimeoutError: a partition has no leader, or does not exist; never with `within_ms`
         """

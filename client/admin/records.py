@@ -1,23 +1,30 @@
-"""The methods of Admin and AsyncAdmin that delete the oldest records of partitions (KIP-107), and append to copies."""
+"""The methods of Admin and AsyncAdmin that describe tiers, delete old records (KIP-107), and append to copies."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
-from ...proto.broker_pb2 import AppendCopyRequest, DeleteRecordsRequest, DeleteRecordsResponse
+from ...proto.broker_pb2 import (
+    AppendCopyRequest,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    PartitionListOffsetsResponse,
+)
 from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError, error_for
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX, TopicId, TopicPartition
 from ..config import CommonConfig
+from ..consume.offset_lookup import ask_for_offsets
 from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient
 from ..network.leader import with_leader
-from ..structs import Partition
+from ..structs import Partition, PartitionTiers
 
 _WAIT_MS: Final = 3000
 """How long a leader waits for its followers. Short, so that a leader that hangs is noticed; the call is repeated."""
 _CALL_MARGIN_MS: Final = 2000
+_EARLIEST_LOCAL: Final = -4
 _PIECE_BYTES: Final = 4 * 1024 * 1024
 REASONS: Final = {
     ErrorCode.POLICY_VIOLATION: "the topic is compacted; records can be deleted only if cleanup.policy includes delete",
@@ -35,6 +42,34 @@ class AsyncRecordAdmin:
 
     def _client(self) -> ClusterClient:
         raise NotImplementedError
+
+    async def describe_tiers(
+        self, partitions: Iterable[Partition], *, within_ms: int | None = None
+    ) -> dict[TopicPartition, PartitionTiers]:
+        """Returns what partitions have on disk and in the bucket (KIP-405). Those of topics that are not tiered are
+        left out.
+
+        :param within_ms: after this time, return what is known, without the other partitions
+        :raises KafkaTimeoutError: a partition has no leader, or does not exist; never with `within_ms`
+        """
+        cluster, wanted = self._client(), {TopicPartition(*each): _EARLIEST_LOCAL for each in partitions}
+        found: dict[TopicPartition, PartitionTiers] = {}
+
+        def take(partition: TopicPartition, response: PartitionListOffsetsResponse) -> None:
+            if response.HasField("tiers"):
+                it = response.tiers
+                found[partition] = PartitionTiers(
+                    it.start_offset, response.offset, it.uploaded_end_offset, it.bucket_bytes
+                )
+
+        if wanted:
+            await cluster.refresh({partition.topic for partition in wanted})
+            try:
+                await ask_for_offsets(cluster, wanted, 0, within_ms or self._config.request_timeout_ms, take)
+            except KafkaTimeoutError:
+                if within_ms is None:
+                    raise
+        return found
 
     async def delete_records(
         self, records_to_delete: Mapping[Partition, int], timeout_ms: int | None = None

@@ -21,6 +21,7 @@ from ..structs import OffsetAndTimestamp
 logger = logging.getLogger(__name__)
 
 OnFound = Callable[[TopicPartition, OffsetAndTimestamp | None], None]
+OnResponse = Callable[[TopicPartition, PartitionListOffsetsResponse], None]
 _CALL_TIMEOUT_MS = 2000
 """Short at first, so that another broker is asked if a leader hangs. A leader may also need longer, to search the
 records of many partitions, so the timeout doubles after the second attempt.
@@ -41,6 +42,23 @@ async def look_up_offsets(
     :raises KafkaTimeoutError: some offsets could not be found in time
     :raises KafkaError: a retry would not help
     """
+
+    def take(partition: TopicPartition, response: PartitionListOffsetsResponse) -> None:
+        epoch = response.leader_epoch if response.leader_epoch >= 0 else None
+        found = OffsetAndTimestamp(response.offset, response.timestamp, epoch)
+        on_found(partition, None if response.offset < 0 else found)
+
+    await ask_for_offsets(cluster, timestamps, isolation_level, timeout_ms, take)
+
+
+async def ask_for_offsets(
+    cluster: ClusterClient,
+    timestamps: Mapping[TopicPartition, int],
+    isolation_level: int,
+    timeout_ms: float,
+    on_response: OnResponse,
+) -> None:
+    """Like `look_up_offsets`, but passes on the responses as they are."""
     deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
     backoff = Backoff(cluster.random)
     pending = dict(timestamps)
@@ -74,7 +92,7 @@ async def look_up_offsets(
             elif isinstance(outcome, BaseException):
                 raise outcome
             else:
-                reason = _take_responses(cluster, outcome.partitions, pending, on_found) or reason
+                reason = _take_responses(cluster, outcome.partitions, pending, on_response) or reason
         if pending:
             await _before_retry(cluster, pending, min(backoff.next_ms(), max(1.0, remaining_ms)))
 
@@ -106,7 +124,7 @@ def _take_responses(
     cluster: ClusterClient,
     responses: Collection[PartitionListOffsetsResponse],
     pending: dict[TopicPartition, int],
-    on_found: OnFound,
+    on_response: OnResponse,
 ) -> str:
     reason = ""
     for response in responses:
@@ -116,9 +134,7 @@ def _take_responses(
         code = ErrorCode.of(response.error_code)
         if code is ErrorCode.NONE:
             del pending[topic_partition]
-            epoch = response.leader_epoch if response.leader_epoch >= 0 else None
-            none = response.offset < 0
-            on_found(topic_partition, None if none else OffsetAndTimestamp(response.offset, response.timestamp, epoch))
+            on_response(topic_partition, response)
         elif code.retriable:
             reason = f"{topic_partition}: {response.error_message or code.message}"
             if response.HasField("current_leader"):

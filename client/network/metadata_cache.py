@@ -14,10 +14,17 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 from uuid import UUID
 
-from ...proto.broker_pb2 import BrokerDescription, LeaderHint, MetadataResponse, PartitionDescription, TopicDescription
+from ...proto.broker_pb2 import (
+    BrokerDescription,
+    DescribeClusterResponse,
+    LeaderHint,
+    MetadataResponse,
+    PartitionDescription,
+    TopicDescription,
+)
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, TopicPartition
-from ..structs import DISK_STATES, BrokerAddress, BrokerInfo, PartitionInfo, TopicInfo
+from ..structs import DISK_STATES, BrokerAddress, BrokerInfo, BucketInfo, PartitionInfo, TopicInfo
 
 
 class Leader(NamedTuple):
@@ -183,6 +190,16 @@ def partition_info(topic: str, partition: PartitionDescription) -> PartitionInfo
         eligible_leader_replicas=tuple(partition.eligible_leader_replicas),
         unclean_leader_epoch=partition.unclean_leader_epoch,
     )
+
+
+def bucket_info(responses: Iterable[DescribeClusterResponse]) -> BucketInfo | None:
+    """Returns the newest that these brokers know about the bucket, or None if none of them names one."""
+    found = [each for each in responses if each.HasField("bucket")]
+    if not found:
+        return None
+    newest = max(found, key=lambda each: each.metadata_end_offset).bucket
+    ages = (each.bucket.restorable_age_ms for each in found if each.bucket.restorable_age_ms >= 0)
+    return BucketInfo(newest.url, newest.size_bytes, min(ages, default=None))
 
 
 def broker_info(broker: BrokerDescription) -> BrokerInfo:

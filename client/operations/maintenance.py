@@ -89,7 +89,7 @@ def _last_copies(
     damaged: dict[tuple[str | None, int | None], set[int | None]] = defaultdict(set)
     for fault in reported.faults:
         is_here = fault.broker_id is not None and nodes.get(fault.broker_id) == node
-        is_of_replica = fault.partition is not None and fault.kind != "delayed_records_wait"
+        is_of_replica = fault.partition is not None and fault.kind not in ("delayed_records_wait", "bucket_damaged")
         if is_of_replica or fault.kind in _DAMAGE:  # the partition of a hidden topic is None
             damaged[fault.topic, fault.partition].add(fault.broker_id)
         if fault.kind == "conflict" and is_here:

@@ -11,6 +11,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client import ConfigResource, ConfigResourceType
+from ...client.operations.status.cluster_status import bucket_line
 from ...proto.errors import NodeNotReadyError
 from ..shown_settings import entered_value
 from ..site import change, if_allowed, render, rows_of, text_of, visit_of
@@ -26,6 +27,7 @@ async def listing(request: Request) -> Response:
         request,
         "brokers.html",
         cluster=cluster,
+        bucket=cluster.bucket and bucket_line(cluster.bucket),
         leaders=Counter(partition.leader for partition in partitions),
         replicas=Counter(broker for partition in partitions for broker in partition.replicas),
         moves=None if moves is None else rows_of(request, list(moves.items())),

@@ -16,11 +16,11 @@ from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopi
 from ...client.consume.positions import EARLIEST, LATEST
 from ...client.operations.lag import partition_lags
 from ...client.operations.status.problems import fault_lines, note_lines, of_topic
-from ...client.operations.status.topic_state import topic_state
+from ...client.operations.status.topic_state import may_be_tiered, topic_state
 from ...client.structs import ProblemList, TopicInfo
 from ..shown_settings import entered_value, topic_settings
 from ..site import Rows, change, if_allowed, number_of, render, rows_of, text_of, visit_of
-from ..topic_usage import Committed, Offsets, offsets_of, readers_of, sizes_of
+from ..topic_usage import Committed, Offsets, offsets_of, readers_of, sizes_of, tiers_of
 from . import schemas
 
 
@@ -86,6 +86,7 @@ async def topic_page(request: Request) -> Response:
     resource = ConfigResource(ConfigResourceType.TOPIC, name)
     settings = await if_allowed(admin.describe_configs([resource]))
     moves = await if_allowed(admin.list_partition_reassignments([(name, each.partition) for each in partitions.items]))
+    tiers = await tiers_of(admin, topic) if settings is None or may_be_tiered(settings[resource]) else {}
     reported = of_topic(name, _reported(request))
     return render(
         request,
@@ -97,6 +98,7 @@ async def topic_page(request: Request) -> Response:
         partitions=partitions,
         records=offsets.records(topic),
         size=sizes.get(name),
+        tiers=tiers,
         start_of=partial(offsets.at, name, time=EARLIEST),
         end_of=partial(offsets.at, name, time=LATEST),
         groups=rows_of(request, _lags(readers.by_topic.get(name, {}), offsets), "groups"),

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 from typing import Final
 
 from ...faults.api_errors import API_ERRORS
-from ...faults.fault_rule import Action, FaultRule, RequestFilter, Selector
+from ...faults.fault_rule import BUCKET, BUCKET_FAULTS, Action, FaultRule, RequestFilter, Selector
 from ...faults.registry_apis import REGISTRY_APIS, status_of
 from ...proto.errors import ErrorCode
 from ..machine.layout import ClusterLayout
@@ -31,6 +32,10 @@ _NEVER_NAMED_BY: Final = {
 
 def check_rule(rule: FaultRule) -> None:
     """:raises ValueError: the fault could never fire, or Kafka never does what it asks for"""
+    if rule.selector.api == BUCKET and rule.action.kind in BUCKET_FAULTS:
+        check_selector(replace(rule.selector, api=None))
+        _check_seconds(rule.action)
+        return
     check_selector(rule.selector)
     action = rule.action
     if rule.selector.is_for_registry:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Unpack
 
-from ...faults.fault_rule import FaultRule, RequestFilter, Selector
+from ...faults.fault_rule import BUCKET, FaultRule, RequestFilter, Selector
 from ...faults.messages import FLUSH, RELEASE, SET_FAULTS, id_prefix, request_of
 from ...faults.registry_apis import REGISTRY_ID
 from ...faults.seen_request import SeenRequest
@@ -234,7 +234,7 @@ class ControlServer:
         self._record(request)
 
     def _record(self, request: SeenRequest) -> None:
-        if not self._log.add(request):
+        if request.api == BUCKET or not self._log.add(request):  # no client has sent it
             return
         for subscriber in self._subscribers:
             try:

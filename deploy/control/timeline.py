@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
-from ...faults.fault_rule import RequestFilter, Selector
+from ...faults.fault_rule import BUCKET, RequestFilter, Selector
 from ...faults.seen_request import SeenPartition, SeenRequest
 from .fault_table import FaultStatus
 
@@ -61,6 +61,8 @@ def why_not_hit(status: FaultStatus, requests: Sequence[SeenRequest]) -> str:
     selector = status.rule.selector
     if status.matched:
         return f"{_count(status.matched, 'request')} matched, and {status.hits or 'none'} hit"
+    if selector.api == BUCKET:
+        return "no broker has made such a call to the bucket; topic.move_to_bucket() puts records there"
     if any(map(selector.matches, requests)):
         return "the matching requests came before the fault was added, or their responses cannot have this error"
     similar = [each for each in requests if selector.api in (None, each.api)]

@@ -41,6 +41,7 @@ def _of_process(spec: NodeSpec, processes: ClusterProcesses) -> NodeStatus:
 
 def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: ClusterObserver) -> ClusterStatus:
     """Returns the whole state, as far as the nodes respond."""
+    from ...client.network.metadata_cache import bucket_info
     from ...client.network.problems import problem_list
     from .cluster_observer import newest, newest_cluster  # imported here, because it imports grpc
 
@@ -61,6 +62,7 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
         kafka_bootstrap_servers=layout.kafka_bootstrap_servers,
         reported=problem_list(quorum, brokers, controllers.values()),
         is_test_cluster=cluster is not None and cluster.is_test_cluster,
+        bucket=bucket_info(brokers),
     )
     registries = tuple(
         replace(_of_process(spec, processes), address=url, data_folder=None)

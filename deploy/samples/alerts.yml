@@ -75,12 +75,28 @@ groups:
           description: "Delete nothing. klamm status says why it waits and what to do."
 
       - alert: KafkaProblemLasts
-        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
+        expr: klamm_broker_problems{kind!~"unrepairable|records_lost|conflict|controllers_behind|bucket_.*|uploads_behind|backup_behind"} > 0 or klamm_controller_problems{kind!~"conflict|election_waits|controllers_behind"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has reported a problem for five minutes ({{ $labels.kind }})"
           description: "Damage is not repaired yet, a clock is wrong, or a leader cannot be reached. klamm status says what to do."
+
+      - alert: KafkaBucketBehind
+        expr: klamm_broker_problems{kind=~"bucket_unavailable|uploads_behind|backup_behind"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The bucket lacks recent records of {{ $labels.instance }} ({{ $labels.kind }})"
+          description: "The disks fill up, and a restore would lose more than a few seconds. klamm status says why."
+
+      - alert: KafkaBucketDamaged
+        expr: klamm_broker_problems{kind="bucket_damaged"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read objects of {{ $value }} partitions"
+          description: "Consumers wait at the damage. klamm status names the objects, and says what to do."
 
       - alert: KafkaDiskDamagesData
         expr: increase(klamm_broker_recoveries_total{kind="repaired"}[1h]) > 0

@@ -45,6 +45,7 @@ class Agent:
         self.broker_id = broker_id
         self.control_socket = control_socket
         self.on_request_ended: Callable[[SeenRequest], None] = lambda request: None
+        self.on_faults: Callable[[list[ActiveFault]], None] = lambda faults: None
         self.commands: dict[str, Command] = {}
         """The commands that the control server can call, by name. If one raises an exception, the caller gets its text.
         """
@@ -152,6 +153,7 @@ class Agent:
         self._armed = [self._faults[number] for number, _, is_armed in faults if is_armed]
         for removed in old.keys() - self._faults.keys():
             old[removed].end()
+        self.on_faults([self._faults[number] for number, _, _ in faults])
         # Otherwise the next records would pass the new fault, in the response to a fetch that began before it.
         if any(each.id in new and (each.precedes("Fetch") or each.precedes("ShareFetch")) for each in self._armed):
             self._end_fetches()

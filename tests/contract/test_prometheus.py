@@ -122,7 +122,7 @@ class Prometheus:
 def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
     """With a producer and a consumer at work, because rates need changes."""
     ended = threading.Event()
-    with LocalCluster(combined=True) as cluster:
+    with LocalCluster(combined=True, bucket=True) as cluster:
 
         def work() -> None:
             servers = cluster.kafka_bootstrap_servers
@@ -181,7 +181,7 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
     def are_silent() -> bool:
         """An alert may be pending for a moment: the nodes are not asked at the same time."""
         (group,) = prometheus.ask("rules")["groups"]
-        assert len(group["rules"]) == 20
+        assert len(group["rules"]) == 22
         assert not any(rule["state"] == "firing" or rule.get("lastError") for rule in group["rules"])
         return all(rule["state"] == "inactive" for rule in group["rules"])
 
@@ -198,6 +198,8 @@ def test_alerts_are_silent_while_all_is_well(prometheus: Prometheus) -> None:
         ('klamm_broker_problems{kind="damaged"}', "1x10", "KafkaProblemLasts"),
         ('klamm_broker_problems{kind="damaged"}', "0x7 1x2", None),
         ('klamm_controller_problems{kind="clock_off"}', "1x10", "KafkaProblemLasts"),
+        ('klamm_broker_problems{kind="uploads_behind"}', "1x10", "KafkaBucketBehind"),
+        ('klamm_broker_problems{kind="bucket_damaged"}', "1x10", "KafkaBucketDamaged"),
         ('klamm_broker_recoveries_total{kind="repaired"}', "0x5 1x4", "KafkaDiskDamagesData"),
         ('klamm_broker_notices{kind="set_aside"}', "1x10", "KafkaRecordsSetAside"),
         ('klamm_share_group_dead_letters_blocked{group="mailers"}', "1x10", "KafkaDeadLettersBlocked"),

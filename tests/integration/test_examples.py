@@ -125,3 +125,11 @@ def test_a_killed_leader_loses_no_record() -> None:
     assert during in [f"leader: broker {broker}, in-sync replicas: {others}" for broker in others]
     assert (acknowledged, read) == ("20000 records were acknowledged", "read 20000 records: each once, and in order")
     assert re.fullmatch(r"leader: broker \d, in-sync replicas: \[1, 2, 3\]", after)
+
+
+def test_a_tiered_topic_outlasts_its_local_retention_and_an_outage() -> None:
+    assert run(example("tiered_topic.py")) == [
+        "the topic starts at offset 0, and the disks at 1000",
+        "wrote 10 records while the bucket was down",
+        "read 1010 records from the bucket and the disks",
+    ]

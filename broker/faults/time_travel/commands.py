@@ -41,6 +41,7 @@ from .logs import LogTimeTravel
 if TYPE_CHECKING:
     from ...shares.partition_manager import SharePartitionManager
     from ...transactions.shard import TransactionShard
+    from ..bucket import BucketCommands
 
 logger = logging.getLogger(__name__)
 
@@ -63,6 +64,7 @@ class TimeCommands:
         share_manager: SharePartitionManager,
         movers: Movers,
         is_connected: Callable[[int], bool],
+        bucket: BucketCommands | None,
     ) -> None:
         self._agent = agent
         self._clock = clock
@@ -72,7 +74,7 @@ class TimeCommands:
         self._files = AdvanceFiles(agent.control_socket.parent, config.log_dirs[0])
         self._clients = Clients(is_connected, agent.held_requests)
         self._groups = GroupTimeTravel(groups, self._files.advances, self._clients)
-        self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config)
+        self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config, bucket)
         self._shares = ShareTimeTravel(share_manager)
         self._delays = DelayTimeTravel(movers, self._files.advances)
         self._one_at_a_time = asyncio.Lock()

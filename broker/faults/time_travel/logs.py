@@ -2,12 +2,14 @@
 
 Leaders move their log start, and followers take it over. Each replica compacts by itself, and removes tombstones and
 markers only once all are compacted past them (rule 41). Internal topics are left alone: no client sees their logs.
+
+In a tiered topic, the controllers commit the new start, and the disks drop only what the bucket has (rule B1).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from ....cluster.clock import Clock
 from ....cluster.image import MetadataImage
@@ -15,11 +17,15 @@ from ....cluster.topic_config import is_internal_topic
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset
 from ...config import BrokerConfig
+from ...log.log_config import LogConfig
 from ...log.partition_log import PartitionLog
 from ...log.retention import SegmentAge
 from ...replication.partition import Partition
 from ...replication.replica_manager import ReplicaManager
 from .advances import Advances, AgedPart, added_below, compacted_below, deleted_below, expired_below, written_ms
+
+if TYPE_CHECKING:
+    from ..bucket import BucketCommands
 
 _PASSES_MAX: Final = 3
 """Compaction removes the last records of a transaction in one pass, and its marker in the next."""
@@ -35,7 +41,9 @@ class LogTimeTravel:
         image: Callable[[], MetadataImage],
         clock: Clock,
         config: BrokerConfig,
+        bucket: BucketCommands | None = None,
     ) -> None:
+        self._bucket = bucket
         self._replicas = replicas
         self._logs = replicas.log_dirs
         self._advances = advances
@@ -85,6 +93,8 @@ class LogTimeTravel:
         if log.segments.active.base_offset < end_offset <= log.log_end_offset:
             log.roll(self._clock.wall_ms())
         self._forget_idle_producers(log, parts)
+        if log.config.is_tiered and (reason := await self._age_tiers(partition, parts)):
+            return reason
         lagging = self._delete(partition, parts)
         is_withheld = self._compacts and await self._compact(partition, parts)
         if partition.high_watermark < end_offset and self._is_replicating(partition):
@@ -113,12 +123,35 @@ class LogTimeTravel:
             if idle_ms >= limit_ms:
                 states.forget(producer_id)
 
+    async def _age_tiers(self, partition: Partition, parts: list[AgedPart]) -> str | None:
+        """Applies the whole retention if this broker leads, and uploads what the local retention lets the disks drop.
+
+        Returns what is not finished. Nobody waits for a bucket that is down.
+        """
+        log, bucket, commit_start = partition.log, self._bucket, self._replicas.commit_start
+        if partition.leader is None or log.damage or bucket is None or commit_start is None:
+            return None
+        if (ages := bucket.ages(partition)) is None:
+            return "its objects are being listed"
+        now_ms = self._clock.wall_ms()
+        start = deleted_below(parts, ages, LogConfig.of_both_tiers(partition.config), now_ms)
+        if (start := min(start, partition.high_watermark)) > max(partition.start_offset, partition.remote.start_offset):
+            await commit_start(partition, Offset(start))
+            if partition.remote.start_offset < start:
+                return "its new start is not committed"
+        if bucket.is_down or partition.config.remote_log_copy_disable:
+            return None
+        dropped = deleted_below(parts, _segments(log), log.config, now_ms)
+        return bucket.upload(partition, min(dropped, partition.last_stable_offset))
+
     def _delete(self, partition: Partition, parts: list[AgedPart]) -> list[int]:
         """Applies retention if this broker leads. Returns the followers in sync that have not done the same."""
         log, leader = partition.log, partition.leader
         if leader is None or log.damage:
             return []
         wanted = deleted_below(parts, _segments(log), log.config, self._clock.wall_ms())
+        if log.config.is_tiered:
+            wanted = max(min(wanted, log.uploaded_below), partition.start_offset)
         if (start := min(wanted, partition.high_watermark)) > log.log_start_offset:
             leader.advance_log_start_to(Offset(start))
         starts, in_sync = leader.follower_log_starts, self._in_sync(partition)

@@ -12,7 +12,9 @@ from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from ....proto.errors import NodeNotReadyError
-from ...structs import DISK_STATES, ProblemList
+from ...structs import DISK_STATES, BucketInfo, ProblemList
+from ..units import size_text
+from ..wording import time_span
 from .health import is_under_replicated
 from .problems import fault_lines, note_lines
 
@@ -107,6 +109,7 @@ class ClusterStatus:
     is_test_cluster: bool = False
     registries: tuple[NodeStatus, ...] = ()  # the schema registry of a cluster on this machine; `address` is a URL
     registry_problems: tuple[str, ...] = ()  # why instances that should be running cannot serve
+    bucket: BucketInfo | None = None
 
     @property
     def nodes_down(self) -> tuple[NodeStatus, ...]:
@@ -182,6 +185,7 @@ def cluster_status(
     kafka_bootstrap_servers: str,
     reported: ProblemList = _NOTHING_REPORTED,
     is_test_cluster: bool = False,
+    bucket: BucketInfo | None = None,
 ) -> ClusterStatus:
     """Builds the status from the newest responses. None means that no controller, or no broker, has responded."""
     topics = None if metadata is None else sorted(metadata.topics, key=lambda topic: topic.name)
@@ -195,7 +199,17 @@ def cluster_status(
         kafka_bootstrap_servers=kafka_bootstrap_servers,
         reported=reported,
         is_test_cluster=is_test_cluster,
+        bucket=bucket,
     )
+
+
+def bucket_line(bucket: BucketInfo) -> str:
+    """Says where the bucket is, how much it holds, and how old its newest restorable state is."""
+    age_ms = bucket.restorable_age_ms
+    state = (
+        "no restorable state is known" if age_ms is None else f"its newest restorable state is {time_span(age_ms)} old"
+    )
+    return f"{bucket.url} holds {size_text(bucket.size_bytes)} of partitions; {state}"
 
 
 def active_controller(quorum: DescribeQuorumResponse | None) -> str | None:

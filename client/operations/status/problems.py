@@ -20,6 +20,7 @@ _STATES: Final = {
     "log_outdated": "outdated",
     "records_missing": "with missing records",
     "records_lost": "with lost records",
+    "bucket_damaged": "damaged in the bucket",
     "conflict": "in conflict",
     "election_waits": "waiting for an election",
 }

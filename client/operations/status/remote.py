@@ -16,6 +16,7 @@ from ....proto.errors import KafkaError
 from ...config import admin_config
 from ...network.cluster_client import ClusterClient
 from ...network.loop_thread import loop_thread
+from ...network.metadata_cache import bucket_info
 from ...network.problems import problem_list
 from ...network.quorum import ask_controller
 from ...network.transport import call
@@ -101,6 +102,7 @@ async def _status(client: ClusterClient, bootstrap_servers: str) -> ClusterStatu
         kafka_bootstrap_servers=",".join(filter(None, map(_kafka_address, brokers))),
         reported=problem_list(quorum, filter(None, (first, *responses)), filter(None, of_controllers)),
         is_test_cluster=newest.is_test_cluster,
+        bucket=bucket_info(filter(None, (first, *responses))),
     )
 
 

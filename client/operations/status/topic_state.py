@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from typing import Final
 
-from ...structs import ProblemList, TopicInfo
+from ...structs import ConfigEntry, ProblemList, TopicInfo
 from .health import is_under_replicated
 from .problems import fault_counts
 
@@ -21,3 +21,8 @@ def topic_state(topic: TopicInfo, full_brokers: Container[int | None], reported:
     problems += [f"{full} on a full disk"] * bool(full)
     state = ", ".join([*problems, *fault_counts(topic.name, reported)]) or HEALTHY
     return f"{state}, read-only copy" if topic.is_copy else state
+
+
+def may_be_tiered(settings: Iterable[ConfigEntry]) -> bool:
+    """False if the settings of a topic show that it is not worth asking for its tiers."""
+    return any(each.name == "remote.storage.enable" and each.value == "true" for each in settings)

@@ -28,9 +28,20 @@ from urllib.parse import urlsplit
 
 import confluent_kafka
 import psutil
-from campaigns.memory.attacks import ATTACKS, GROUP, LARGE_TOPIC, MIB, OWN_TOPIC, Attack, Target, run_attack
+from campaigns.memory.attacks import (
+    ATTACKS,
+    GROUP,
+    LARGE_TOPIC,
+    MIB,
+    OWN_TOPIC,
+    TIERED_RECORDS,
+    TIERED_TOPIC,
+    Attack,
+    Target,
+    run_attack,
+)
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
-from klamm.client import Admin, NewTopic, Producer
+from klamm.client import Admin, NewTopic, Producer, TopicPartition
 from klamm.cluster.process.allocator import RETURN_SECONDS
 from klamm.deploy.local import LocalCluster
 
@@ -132,11 +143,19 @@ def _prepare(cluster: LocalCluster) -> None:
             LARGE_TOPIC: {"max.message.bytes": "30000000"},
             OWN_TOPIC: {},
         }
-        admin.create_topics([NewTopic(name, 2, 1, topic_configs=config) for name, config in configs.items()])
+        not_copied = {"remote.log.copy.disable": "true"}  # uploads would add to the memory during every attack
+        admin.create_topics([NewTopic(name, 2, 1, {}, config | not_copied) for name, config in configs.items()])
+        tiered = {"remote.storage.enable": "true", "local.retention.bytes": "0", "segment.bytes": "10000000"}
+        admin.create_topics([NewTopic(TIERED_TOPIC, 1, 1, {}, tiered)])
     with Producer(**settings, max_request_size=30_000_000) as producer:
         for _ in range(60):
             producer.send(OWN_TOPIC, os.urandom(900_000), partition=0).get()
         producer.send(LARGE_TOPIC, os.urandom(20_000_000), partition=0).get()
+        for _ in range(TIERED_RECORDS):
+            producer.send(TIERED_TOPIC, os.urandom(900_000)).get()
+    with Admin(**settings) as admin:
+        name = TopicPartition(TIERED_TOPIC, 0)
+        cluster.wait_until(lambda: admin.describe_tiers([name])[name].local_start_offset > TIERED_RECORDS - 20)
     with SchemaRegistryClient(cluster.client_settings("schema-registry", "admin")) as registry:
         for number in range(25):
             schema = {"type": "record", "name": f"R{number}", "doc": "x" * 800_000, "fields": []}
@@ -164,7 +183,9 @@ def main() -> int:
     parser.add_argument("buffers", nargs="*", help="attack only these")
     wanted = parser.parse_args().buffers
     _pin(0, _CORES[:-1])  # the servers inherit this
-    with LocalCluster(1, 1, combined=True, secure=True, registry=True, spare=False) as cluster, ExitStack() as exits:
+    settings = {"log.retention.check.interval.ms": 5_000}
+    cluster = LocalCluster(1, 1, settings=settings, combined=True, secure=True, registry=True, bucket=True, spare=False)
+    with cluster, ExitStack() as exits:
         _prepare(cluster)
         console_pid, console = _start_console(cluster, exits)
         login, registry = cluster.client_settings("klamm"), cluster.registry_url.partition("//")[2]

@@ -31,7 +31,8 @@ from klamm.cluster.process.open_files import raise_open_files_limit
 from klamm.proto import broker_pb2, broker_pb2_grpc, records_pb2, records_pb2_grpc
 
 MIB: Final = 1 << 20
-OWN_TOPIC, LARGE_TOPIC, GROUP = "own", "own-large", "own"
+OWN_TOPIC, LARGE_TOPIC, TIERED_TOPIC, GROUP = "own", "own-large", "own-tiered", "own"
+TIERED_RECORDS: Final = 300
 _PUBLISH, _STREAM, _FETCH = (
     "/klamm.records.v1.Records/Publish",
     "/klamm.v1.Broker/ProduceStream",
@@ -249,6 +250,18 @@ def unread_calls(target: Target) -> None:
                 connection.call(_FETCH, _grpc_fetch(0, 0))
 
 
+def scattered_reads(target: Target) -> None:
+    """Asks for a record of each block in the bucket, until all have come."""
+    fetch, offsets = broker_pb2_grpc.BrokerStub(target.channel()).Fetch, range(0, TIERED_RECORDS, 4)
+    left = [broker_pb2.FetchRequest(max_bytes=1) for _ in offsets]
+    for request, offset in zip(left, offsets, strict=True):
+        request.partitions.add(topic=TIERED_TOPIC, current_leader_epoch=-1, last_fetched_epoch=-1, fetch_offset=offset)
+    while left:
+        calls = [(request, fetch.future(request, metadata=target.token)) for request in left]
+        assert not any(call.result().partitions[0].error_code for _, call in calls)
+        left = [request for request, call in calls if not call.result().partitions[0].records]
+
+
 def _produce(topic: str, value: bytes, compression: int = 0) -> broker_pb2.ProduceRequest:
     batch = bytes(record_batch([value], timestamps=int(1000 * time.time()), compression=compression))
     request = broker_pb2.ProduceRequest(acks=1, timeout_ms=60_000)
@@ -394,6 +407,7 @@ ATTACKS: Final = (
     ),
     Attack("grpc_unprepared_batches", "600 batches to compress", partial(slow_batches, 600, 960_000, 0), 256),
     Attack("decompression", "40 batches that expand to 60 MiB", partial(slow_batches, 40, 60 * MIB, 1), 256),
+    Attack("downloads", "75 readers of 270 MB in the bucket", scattered_reads, 64 + 2 * 75),
     Attack("batches in pieces", "20 unfinished batches of 28 MiB", unfinished_batches, 256 + 2 * 28),
     Attack("gRPC logins", "4 x 200 wrong passwords", wrong_passwords, 64),
     Attack("metrics connections", "1,000 unread pages", unread_metrics, 64),

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from harness.sample_project import assert_shows, run_pytest, write_files
 from harness.samples import sample
+from klamm.deploy.machine.errors import ClusterStateError
 from klamm.testing import DeliveryError, Kit
 
 pytestmark = pytest.mark.integration
@@ -38,6 +39,18 @@ def test_a_test_of_the_pages_passes(klamm: Kit, code: str) -> None:
     [test] = [each for name, each in names.items() if name.startswith("test_")]
     test(klamm)
     assert klamm.unfired_faults() == []
+
+
+@pytest.mark.full
+@pytest.mark.klamm(bucket=True)
+def test_the_test_with_a_bucket_passes(klamm: Kit) -> None:
+    test_a_test_of_the_pages_passes(klamm, sample("bucket-test"))
+
+
+def test_a_cluster_without_a_bucket_says_how_to_get_one(klamm: Kit) -> None:
+    for call in (lambda: klamm.bucket, klamm.topic("orders").move_to_bucket):
+        with pytest.raises(ClusterStateError, match="bucket=True"):
+            call()
 
 
 def test_the_selectors_add_what_they_say(klamm: Kit) -> None:

@@ -11,6 +11,7 @@ import pytest
 from klamm.broker.bucket.objects import Name
 from klamm.broker.replication.partition import Partition
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, NewTopic
+from klamm.client.operations.verify.cluster import verify
 from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurationError
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems import is_fault
@@ -269,3 +270,39 @@ def test_the_copy_of_a_compacted_topic_does_not_grow() -> None:
         assert sum(each.records_bytes for each in listed.blocks_from(0)) <= 2 * it.leader.log.size_bytes < 200 * 100 / 2
 
     with_topic(scenario, {"cleanup.policy": "compact", "segment.bytes": "1000"}, brokers=1)
+
+
+def test_a_small_disk_warns_of_its_backlog_at_once_also_on_a_follower() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(1)
+        it.world.bucket.delay_s = 60
+        await it.write(60)
+        assert ProblemKind.UPLOADS_BEHIND not in it.problems()
+        follower = next(each for each in it.world.brokers.values() if each is not it.leader_node)
+        follower.disk.capacity = follower.disk.used + 50_000
+        await asyncio.sleep(10)
+        assert ProblemKind.UPLOADS_BEHIND in it.problems()
+        it.world.bucket.delay_s = 0.01
+        await asyncio.sleep(90)
+        assert ProblemKind.UPLOADS_BEHIND not in it.problems()
+
+    with_topic(scenario)
+
+
+def test_replicas_that_begin_at_different_offsets_are_equal() -> None:
+    async def scenario(it: Tiered) -> None:
+        node = next(each for each in it.world.brokers.values() if each.broker_id == 3)
+        node.kill()
+        await asyncio.sleep(15)
+        await it.write(60)
+        await it.configure({"local.retention.bytes": "-1"})
+        node.start()
+        await asyncio.sleep(10)
+        await it.write(20)
+        assert it.replica(node).log.log_start_offset > it.leader.log.log_start_offset
+        [found] = (await verify(["t"], bootstrap_servers=it.world.bootstrap_servers)).partitions
+        assert (found.ok, found.end_offset) == (True, 80)
+        record, local_start = it.leader.remote, it.leader.log.log_start_offset
+        assert await it.admin.describe_tiers([T]) == {T: (0, local_start, record.end_offset, record.size_bytes)}
+
+    with_topic(scenario)

@@ -67,6 +67,7 @@ def faults(*found: tuple[str, int], topic: str | None = "orders") -> ProblemList
         (faults(("damaged", 2)), None),
         (faults(("conflict", 2)), None),
         (faults(("delayed_records_wait", 2), ("damaged", 3)), None),
+        (faults(("bucket_damaged", 2), ("damaged", 3)), None),
         (ProblemList(unheard_brokers=(WORKER,)), None),
         (faults(("damaged", 2), ("unrepairable", 3)), "orders-0 would have only damaged replicas in sync"),
         (faults(("damaged", 1), ("damaged", 2), ("damaged", 3)), "orders-0 would have only damaged replicas in sync"),

@@ -1,0 +1,51 @@
+"""What a broker tells about its bucket: metrics, with the names of KIP-405 and KIP-963, and a line for the status."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from ...cluster.image import MetadataImage
+from ...cluster.process.monitoring.metrics import Family, Sample, counter, gauge, label
+from ...proto.broker_pb2 import BucketDescription
+from ...proto.identifiers import NONE_ID
+from .tiering import Tiering
+
+_PREFIX: Final = "kafka_server_brokertopicmetrics_remote"
+_COUNTERS: Final = (
+    (f"{_PREFIX}copyrequests", "calls", "put", "Objects that this broker has tried to put into the bucket."),
+    (f"{_PREFIX}copybytes", "bytes", "put", "Bytes that it has put there."),
+    (f"{_PREFIX}copyerrors", "errors", "put", "Puts that have failed."),
+    (f"{_PREFIX}fetchrequests", "calls", "get", "Reads from the bucket, also those that check an upload."),
+    (f"{_PREFIX}fetchbytes", "bytes", "get", "Bytes that were read from the bucket."),
+    (f"{_PREFIX}fetcherrors", "errors", "get", "Reads from the bucket that have failed."),
+    (f"{_PREFIX}deleterequests", "calls", "delete", "Objects that this broker has tried to delete."),
+    (f"{_PREFIX}deleteerrors", "errors", "delete", "Deletions that have failed."),
+    ("klamm_bucket_listings", "calls", "list", "Listings of the bucket."),
+)
+
+
+def describe_bucket(tiering: Tiering, url: str, image: Callable[[], MetadataImage]) -> BucketDescription:
+    """The size is that of the whole cluster, which every broker has in its metadata."""
+    size_bytes = sum(each.size_bytes for each in image().remote_logs.values())
+    return BucketDescription(url=url, size_bytes=size_bytes, restorable_age_ms=NONE_ID)
+
+
+def bucket_families(tiering: Tiering) -> Iterator[Family]:
+    """Each partition is counted by its leader, so that dashboards can add up the brokers."""
+    for name, what, operation, documentation in _COUNTERS:
+        yield counter(f"{name}_total", documentation, tiering.bucket.counts[what, operation])
+    lags, sizes = Counter[str](), Counter[str]()
+    for partition, uploader in tiering.uploaders.items():
+        if partition.leader is uploader.leader and not partition.log.closed:
+            is_copied = not partition.config.remote_log_copy_disable
+            lags[partition.topic] += uploader.backlog_bytes if is_copied else 0
+            sizes[partition.topic] += partition.remote.size_bytes
+    for name, documentation, by_topic in (
+        ("copylagbytes", "Bytes on the leaders' disks that are in no object of their partition yet.", lags),
+        ("logsizebytes", "Bytes that the partitions which this broker leads have in the bucket.", sizes),
+    ):
+        samples = (Sample(count, label("topic", topic)) for topic, count in by_topic.items())
+        yield gauge(_PREFIX + name, documentation, Sample(by_topic.total()), *samples)
+    yield gauge("klamm_bucket_download_bytes", "Memory for what consumers read from it.", tiering.downloads.held_bytes)

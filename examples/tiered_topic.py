@@ -1,0 +1,41 @@
+"""Keeps a topic's history in a bucket, and writes on while the bucket is down.
+
+It starts a test cluster of its own, whose bucket is a temporary folder. In production it would be s3://... instead.
+"""
+
+from klamm.client import Admin, Consumer, NewTopic, Producer, TopicPartition
+from klamm.testing import Kit
+
+EVENTS = TopicPartition("events", 0)
+# The disks keep an hour, and the bucket keeps everything.
+SETTINGS = {"remote.storage.enable": "true", "local.retention.ms": "3600000", "retention.ms": "-1"}
+
+
+def write(servers, numbers):
+    with Producer(bootstrap_servers=servers) as producer:
+        for delivery in [producer.send("events", str(number).encode()) for number in numbers]:
+            delivery.get()
+
+
+def read(servers):
+    """A consumer does not know which records come from the bucket."""
+    with Consumer("events", bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
+        end = consumer.end_offsets([EVENTS])[EVENTS]
+        return [int(next(consumer).value) for _ in range(end)]
+
+
+with Kit(bucket=True, spare=False) as klamm:
+    servers = klamm.grpc_bootstrap_servers
+    with Admin(bootstrap_servers=servers) as admin:
+        admin.create_topics([NewTopic("events", 1, replication_factor=3, topic_configs=SETTINGS)])
+        write(servers, range(1000))
+        klamm.time.advance(days=30)  # a test cluster need not wait for the hour to pass
+        tiers = admin.describe_tiers([EVENTS])[EVENTS]
+        print(f"the topic starts at offset {tiers.start_offset}, and the disks at {tiers.local_start_offset}")
+
+    with klamm.bucket.down():
+        write(servers, range(1000, 1010))
+        print("wrote 10 records while the bucket was down")
+
+    assert read(servers) == list(range(1010))
+    print("read 1010 records from the bucket and the disks")

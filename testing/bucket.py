@@ -1,0 +1,68 @@
+"""`klamm.bucket`: the faults of a test cluster's bucket. The brokers apply them (`broker/faults/bucket.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Generic
+
+from ..deploy.machine.errors import ClusterStateError
+from ..faults.fault_rule import BUCKET, Action, FaultRule, Selector
+from .fault_target import Added
+from .kit_client import KitClient
+from .waiting import NotYet, wait_for
+
+if TYPE_CHECKING:
+    from ..deploy.local import LocalCluster
+
+
+class Bucket(Generic[Added]):
+    """The bucket of a test cluster. Each fault ends with `remove()`, its `with` block or the test."""
+
+    def __init__(self, cluster: LocalCluster, add: Callable[[FaultRule], Added]) -> None:
+        self.url = bucket_url(cluster)
+        """Where it is, such as "file:///tmp/klamm-1234/bucket"."""
+        self._add = add
+
+    def down(self) -> Added:
+        """Lets every call to the bucket fail. Writes go on; records that are only there cannot be read."""
+        return self._add(FaultRule(Selector(api=BUCKET, times=None), Action(kind="lose_request")))
+
+    def slow(self, seconds: float) -> Added:
+        """Delays every call to the bucket."""
+        __tracebackhide__ = True
+        return self._add(FaultRule(Selector(api=BUCKET, times=None), Action(kind="delay", seconds=seconds)))
+
+    def damage(self, topic: str) -> Added:
+        """Flips a bit in whatever is read from the topic's objects, so that consumers get CORRUPT_MESSAGE.
+
+        The test fails if nothing is read from them: call `move_to_bucket` first.
+        """
+        __tracebackhide__ = True
+        return self._add(FaultRule(Selector(api=BUCKET, topic=topic, times=None), Action(kind="error")))
+
+    def lose_response(self) -> Added:
+        """The next object is stored, but its broker gets an error. The test fails if no object is put."""
+        return self._add(FaultRule(Selector(api=BUCKET), Action(kind="lose_response")))
+
+
+def bucket_url(cluster: LocalCluster) -> str:
+    """:raises ClusterStateError: the cluster has no bucket"""
+    __tracebackhide__ = True
+    if cluster.bucket_url is None:
+        raise ClusterStateError(
+            "this cluster has no bucket; use @pytest.mark.klamm(bucket=True), klamm_bucket = true in pytest's "
+            "configuration, Kit(bucket=True), or `klamm up --testing --bucket`"
+        )
+    return cluster.bucket_url
+
+
+def move_to_bucket(client: KitClient, topic: str, ends: list[int], timeout_s: float) -> None:
+    """Waits until no replica in sync has the records of a tiered topic below the ends of its partitions."""
+
+    def look() -> NotYet | None:
+        results = client.cluster.control.call("bucket_move", {"topic": topic, "ends": ends})
+        waiting = [f"broker {broker}: {reason}" for broker, reasons in results.items() for reason in reasons]
+        return NotYet("; ".join(waiting[:5])) if waiting else None
+
+    __tracebackhide__ = True
+    wait_for(look, f"the records of topic {topic!r} to move to the bucket", timeout_s)
