@@ -45,6 +45,8 @@ from .kafka.listener import KafkaListener
 from .kafka.route import plain_routes
 from .log.disks.claims import FolderClaims
 from .log.disks.opening import open_log_dirs
+from .log.errors import LogDirectoryError
+from .log.folder.claim import RESTORING
 from .log.folder.config import LogManagerConfig
 from .log.folder.manager import OnProgress
 from .membership.client import CONTROLLERS_BEHIND, ControllerClient
@@ -310,6 +312,9 @@ class BrokerServer:
         if self._claim is None:
             self._claim = FolderClaims(self._file_system, list(map(str, self._config.log_dirs)), self._config.node_id)
             self._claim.check_purpose(is_for_tests=self._faults is not None)
+            for folder in self._claim.claims:
+                if self._file_system.status(f"{folder}/{RESTORING}") is not None:
+                    raise LogDirectoryError(f"`klamm restore` has not finished in {folder}; run it again")
         return self._claim
 
     async def _confirm_cluster(self, claim: FolderClaims) -> dict[str, int]:
@@ -502,6 +507,8 @@ class BrokerServer:
             await self._faults.stop_time_travel()
         clean = self._failure is None and self._serving
         await components.movers.stop(finishes_steps=clean)
+        if clean and components.tiering is not None:
+            await components.tiering.back_up_before_stop()
         if clean:
             await components.lifecycle.controlled_shutdown(self._config.controlled_shutdown_timeout_ms)
         if self._serving:

@@ -36,7 +36,7 @@ COMMANDS: Final = (
     LazyCommand("clients", "clients:clients", "List the clients that are connected to the brokers."),
     LazyCommand("rebalance", "rebalance:rebalance", "Spread partitions evenly over racks, brokers and disks."),
     LazyCommand("backup", "archive:backup", "Copy the content of a cluster into a directory."),
-    LazyCommand("restore", "archive:restore", "Bring the content of a backup into a cluster."),
+    LazyCommand("restore", "archive:restore", "Bring back a backup, or a cluster from its bucket."),
     LazyCommand("recover", "recover:recover", "Bring back a cluster whose controllers are lost or behind."),
     LazyCommand("dump-log", "dump_log:dump_log", "Print and check the record batches in a segment file."),
     LazyCommand("requests", "requests:requests", "Show the requests that a test cluster has seen."),

@@ -10,6 +10,7 @@ import typer
 
 from ..client.operations.wording import count_of
 from .completion import complete_topic
+from .folder import FOLDER, Folder
 from .terminal.output import BootstrapServers, client_errors, fail, reachable_servers, say
 
 Directory = Annotated[Path, typer.Argument(file_okay=False, help="The directory of the backup.")]
@@ -20,6 +21,10 @@ Topics = Annotated[
 WithoutSchemas = Annotated[
     bool, typer.Option("--without-schemas", help="Leave out the schema registry's topic, which --topic includes too.")
 ]
+
+
+def _for_bucket(text: str, metavar: str | None, *names: str) -> Any:
+    return typer.Option(*names, metavar=metavar, help=text, rich_help_panel="From a bucket")
 
 
 def backup(
@@ -86,7 +91,9 @@ def backup(
 
 
 def restore(
-    directory: Directory,
+    source: Annotated[
+        str, typer.Argument(help="The directory of a backup, or the URL of a bucket, such as s3://name/prefix.")
+    ],
     topics: Topics = None,
     keep_records: Annotated[
         bool, typer.Option("--keep-records", help="Give the topics no retention, so that old records stay.")
@@ -101,12 +108,69 @@ def restore(
     ] = False,
     without_schemas: WithoutSchemas = False,
     bootstrap_servers: BootstrapServers = None,
+    at: Annotated[str | None, _for_bucket("The last round up to this time, such as 2030-01-31T14:00Z.", "TIME")] = None,
+    cluster: Annotated[str | None, _for_bucket("The id of the old cluster, if the bucket has several.", "ID")] = None,
+    lists: Annotated[
+        bool, _for_bucket("Only show the clusters and the times of their rounds.", None, "--list")
+    ] = False,
+    take_over: Annotated[
+        bool, _for_bucket("The old cluster is gone for good: the new one may delete its objects.", None, "--take-over")
+    ] = False,
+    take_over_for: Annotated[str | None, _for_bucket("Only allow that, for a cluster restored earlier.", "ID")] = None,
+    config: Annotated[
+        list[Path] | None, _for_bucket("The file of a stopped, empty node on this machine. Can be repeated.", "FILE")
+    ] = None,
+    broker: Annotated[
+        list[str] | None, _for_bucket("A broker of the new cluster on another machine. Can be repeated.", "ID[:RACK]")
+    ] = None,
+    join: Annotated[str | None, _for_bucket("On further machines: the id that the first has printed.", "ID")] = None,
+    brokers: Annotated[int | None, _for_bucket("The number of brokers of a local cluster. Default: 3.", "N")] = None,
+    secure: Annotated[bool, _for_bucket("The local cluster needs TLS and logins.", None, "--secure")] = False,
+    setting: Annotated[
+        list[str] | None, _for_bucket("A setting of the bucket or the local cluster. Can be repeated.", "NAME=VALUE")
+    ] = None,
+    folder: Folder = FOLDER,
 ) -> None:
-    """Bring the content of a backup into a cluster.
+    """Bring back a backup, or a cluster from its bucket.
 
-    Records keep their offsets. A topic must be missing or empty there, or have the records of this backup. If a
-    restore was interrupted, run it again.
+    Records keep their offsets. If a restore was interrupted, run it again.
+
+    A backup goes into a running cluster. A topic must be missing or empty there, or have the records of this backup.
+
+    A bucket fills stopped, empty nodes: those of --config, or else a local cluster for `klamm up`. See
+    docs/operations/object-storage.md.
     """
+    values = {"at": at, "cluster": cluster, "join": join, "take-over-for": take_over_for}
+    options = [f"--{name}={value}" for name, value in values.items() if value is not None]
+    options += [*(f"--config={each}" for each in config or ()), *(f"--broker={each}" for each in broker or ())]
+    options += ["--list"] * lists + ["--take-over"] * take_over
+    if "://" not in source:
+        if options or brokers or secure or setting:
+            fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
+        _restore_backup(Path(source), topics, keep_records, with_rights, without_schemas, bootstrap_servers)
+        return
+    if topics or keep_records or with_rights or without_schemas:
+        fail("a bucket restores the whole cluster; these options are for the directory of a backup", code=2)
+    from .bucket_restore import restore_local, run_restore
+
+    if config or lists or take_over_for:
+        run_restore(source, [*options, *(f"--setting={each}" for each in setting or ())])
+    elif broker or join:
+        fail("name the files of the nodes on this machine with --config", code=2)
+    else:
+        restore_local(source, options, folder, brokers=brokers, secure=secure, settings=setting)
+
+
+def _restore_backup(
+    directory: Path,
+    topics: list[str] | None,
+    keep_records: bool,
+    with_rights: bool,
+    without_schemas: bool,
+    bootstrap_servers: str | None,
+) -> None:
+    if directory.is_file():
+        raise typer.BadParameter(f"{directory} is a file; give the directory of the backup")
     import asyncio
 
     from ..client.operations.archive.restore import restore as bring_back

@@ -28,6 +28,7 @@ from .machine.node_warnings import log_sizes, warnings_since
 from .machine.polling import monotonic
 from .machine.readiness import apply_cluster_settings, await_cluster, await_unfenced
 from .machine.registry_extra import check_registry_extra
+from .machine.restoring import replace_all_disks
 from .machine.security_files import ADMIN, APP
 from .machine.settings import sort_settings, with_bucket
 from .machine.waiting import WAIT_SECONDS_MAX, Check, Condition, eventually, wait_until
@@ -35,6 +36,8 @@ from .owned_cluster import ClusterArguments, OwnedCluster
 from .spare_cluster import SPARE, can_be_spare
 
 if TYPE_CHECKING:  # the first cluster of a program waits for whatever is imported here
+    from datetime import datetime
+
     from ..client.operations.status.cluster_status import ClusterStatus, NodeStatus
     from ..proto.broker_pb2 import PartitionDescription
     from .control.server import ControlServer
@@ -318,6 +321,23 @@ class LocalCluster:
             SPARE.close_behind(self._owned)
         else:
             self._owned.close()
+
+    def restore_from_bucket(self, *, at: datetime | None = None, timeout_s: float = START_SECONDS_MAX) -> str:
+        """Kills all nodes, deletes their data, runs `klamm restore`, and starts them again. Returns what that printed.
+
+        What was written after the last round is lost, unless you call `stop` first. `at` chooses an earlier round. The
+        cluster keeps its addresses, and gets a new id.
+
+        :raises ClusterStateError: it has no bucket, or the restore has failed
+        """
+        if self.bucket_url is None or not self._layout.brokers:
+            raise ClusterStateError("this cluster has no bucket; create it with bucket=True")
+        self._forget_connections()
+        self._processes.kill_all()
+        options = [] if at is None else [f"--at={at.isoformat()}"]
+        printed = replace_all_disks(self._layout, self._processes, self.bucket_url, options)
+        self.start(timeout_s=timeout_s)
+        return printed
 
     # --- one node ------------------------------------------------------------------------------------------------
 

@@ -13,43 +13,44 @@ _sym_db = _symbol_database.Default()
 
 
 from klamm.proto import records_pb2 as klamm_dot_proto_dot_records__pb2
+from klamm.proto import rounds_pb2 as klamm_dot_proto_dot_rounds__pb2
 from klamm.proto import share_state_pb2 as klamm_dot_proto_dot_share__state__pb2
 from klamm.proto import transactions_pb2 as klamm_dot_proto_dot_transactions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cklamm/proto/forwarding.proto\x12\x08klamm.v1\x1a\x19klamm/proto/records.proto\x1a\x1dklamm/proto/share_state.proto\x1a\x1eklamm/proto/transactions.proto\"2\n\x0f\x46orwardingFrame\x12\x10\n\x08messages\x18\x01 \x03(\x0c\x12\r\n\x05piece\x18\x02 \x01(\x0c\"\xb7\t\n\x10\x46orwardedRequest\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x10\n\x06\x63\x61ncel\x18\x02 \x01(\x03H\x00\x12+\n\x06\x61ppend\x18\x03 \x01(\x0b\x32\x19.klamm.v1.ForwardedAppendH\x00\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x17.klamm.v1.ForwardedReadH\x00\x12\'\n\x04wait\x18\x05 \x01(\x0b\x32\x17.klamm.v1.ForwardedReadH\x00\x12\x31\n\theartbeat\x18\x06 \x01(\x0b\x32\x1c.klamm.v1.ForwardedHeartbeatH\x00\x12>\n\x0copen_session\x18\x07 \x01(\x0b\x32&.klamm.v1.ForwardedRequest.OpenSessionH\x00\x12/\n\x04take\x18\x08 \x01(\x0b\x32\x1f.klamm.v1.ForwardedRequest.TakeH\x00\x12=\n\x0b\x61\x63knowledge\x18\t \x01(\x0b\x32&.klamm.v1.ForwardedRequest.AcknowledgeH\x00\x12\x17\n\rclose_session\x18\n \x01(\tH\x00\x12\x32\n\x0bshare_state\x18\x14 \x01(\x0b\x32\x1b.klamm.v1.ShareStateRequestH\x00\x12<\n\x10\x63heck_partitions\x18\x15 \x01(\x0b\x32 .klamm.v1.CheckPartitionsRequestH\x00\x12\x36\n\rwrite_markers\x18\x16 \x01(\x0b\x32\x1d.klamm.v1.WriteMarkersRequestH\x00\x12\x35\n\x10partitions_added\x18\x17 \x01(\x0b\x32\x19.klamm.v1.AddedPartitionsH\x00\x12(\n\x05moved\x18\x18 \x01(\x0b\x32\x17.klamm.v1.ForwardedMoveH\x00\x12\x11\n\tlost_take\x18\x0b \x01(\x03\x12\x16\n\x0eis_interrupted\x18\x0c \x01(\x08\x1a\xdf\x01\n\x0bOpenSession\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x11\n\tmember_id\x18\x02 \x01(\t\x12\x30\n\npartitions\x18\x03 \x03(\x0b\x32\x1c.klamm.v1.ForwardedPartition\x12\x12\n\nsession_id\x18\x04 \x01(\t\x12\x0c\n\x04user\x18\x05 \x01(\t\x12\x11\n\tbroker_id\x18\x06 \x01(\x05\x12\x12\n\ngeneration\x18\x07 \x01(\x05\x12\x30\n\x04kept\x18\x08 \x03(\x0b\x32\".klamm.v1.ForwardedAcknowledgement\x1a\x81\x01\n\x04Take\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x13\n\x0bmax_records\x18\x02 \x01(\x05\x12\x11\n\tmax_bytes\x18\x03 \x01(\x05\x12\x13\n\x0bmax_wait_ms\x18\x04 \x01(\x05\x12\x18\n\x10record_bytes_max\x18\x05 \x01(\x05\x12\x0e\n\x06number\x18\x06 \x01(\x03\x1a_\n\x0b\x41\x63knowledge\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12<\n\x10\x61\x63knowledgements\x18\x02 \x03(\x0b\x32\".klamm.v1.ForwardedAcknowledgementB\t\n\x07\x63ontent\"\xd6\x03\n\x11\x46orwardedResponse\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x12\n\nerror_code\x18\x02 \x01(\x05\x12\x15\n\rerror_message\x18\x03 \x01(\t\x12\x13\n\x0b\x62\x61se_offset\x18\x04 \x01(\x03\x12,\n\x04read\x18\x05 \x01(\x0b\x32\x1e.klamm.records.v1.ReadResponse\x12\x14\n\x0cmember_epoch\x18\x06 \x01(\x05\x12\x1d\n\x15heartbeat_interval_ms\x18\x07 \x01(\x05\x12#\n\x04jobs\x18\x08 \x03(\x0b\x32\x15.klamm.records.v1.Job\x12\x10\n\x08warnings\x18\t \x03(\t\x12\x13\n\x0b\x65rror_codes\x18\n \x03(\x05\x12\x35\n\x08\x66\x61ilures\x18\x0b \x03(\x0b\x32#.klamm.v1.ForwardedResponse.Failure\x12\x17\n\x0ftoo_large_bytes\x18\x0c \x01(\x05\x12\x31\n\x0bshare_state\x18\x14 \x01(\x0b\x32\x1c.klamm.v1.ShareStateResponse\x1a?\n\x07\x46\x61ilure\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x12\n\nerror_code\x18\x03 \x01(\x05\"H\n\x12\x46orwardedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\"t\n\x0f\x46orwardedAppend\x12/\n\tpartition\x18\x01 \x01(\x0b\x32\x1c.klamm.v1.ForwardedPartition\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x0c\x12\x12\n\ntimeout_ms\x18\x03 \x01(\x05\x12\r\n\x05\x66lush\x18\x04 \x01(\x08\"j\n\rForwardedMove\x12/\n\tpartition\x18\x01 \x01(\x0b\x32\x1c.klamm.v1.ForwardedPartition\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\"l\n\rForwardedRead\x12.\n\x07request\x18\x01 \x01(\x0b\x32\x1d.klamm.records.v1.ReadRequest\x12\x11\n\tmax_bytes\x18\x02 \x01(\x05\x12\x18\n\x10record_bytes_max\x18\x03 \x01(\x05\"\x87\x01\n\x12\x46orwardedHeartbeat\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x11\n\tmember_id\x18\x02 \x01(\t\x12\x14\n\x0cmember_epoch\x18\x03 \x01(\x05\x12\x0e\n\x06topics\x18\x04 \x03(\t\x12\x11\n\tclient_id\x18\x05 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x06 \x01(\t\"\x9a\x01\n\x18\x46orwardedAcknowledgement\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12*\n\x07outcome\x18\x04 \x01(\x0e\x32\x19.klamm.records.v1.Outcome\x12\x0e\n\x06reason\x18\x05 \x01(\t\x12\x10\n\x08\x64\x65lay_ms\x18\x06 \x01(\x03\x32Q\n\nForwarding\x12\x43\n\x07\x46orward\x12\x19.klamm.v1.ForwardingFrame\x1a\x19.klamm.v1.ForwardingFrame(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cklamm/proto/forwarding.proto\x12\x08klamm.v1\x1a\x19klamm/proto/records.proto\x1a\x18klamm/proto/rounds.proto\x1a\x1dklamm/proto/share_state.proto\x1a\x1eklamm/proto/transactions.proto\"2\n\x0f\x46orwardingFrame\x12\x10\n\x08messages\x18\x01 \x03(\x0c\x12\r\n\x05piece\x18\x02 \x01(\x0c\"\xe0\t\n\x10\x46orwardedRequest\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x10\n\x06\x63\x61ncel\x18\x02 \x01(\x03H\x00\x12+\n\x06\x61ppend\x18\x03 \x01(\x0b\x32\x19.klamm.v1.ForwardedAppendH\x00\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x17.klamm.v1.ForwardedReadH\x00\x12\'\n\x04wait\x18\x05 \x01(\x0b\x32\x17.klamm.v1.ForwardedReadH\x00\x12\x31\n\theartbeat\x18\x06 \x01(\x0b\x32\x1c.klamm.v1.ForwardedHeartbeatH\x00\x12>\n\x0copen_session\x18\x07 \x01(\x0b\x32&.klamm.v1.ForwardedRequest.OpenSessionH\x00\x12/\n\x04take\x18\x08 \x01(\x0b\x32\x1f.klamm.v1.ForwardedRequest.TakeH\x00\x12=\n\x0b\x61\x63knowledge\x18\t \x01(\x0b\x32&.klamm.v1.ForwardedRequest.AcknowledgeH\x00\x12\x17\n\rclose_session\x18\n \x01(\tH\x00\x12\x32\n\x0bshare_state\x18\x14 \x01(\x0b\x32\x1b.klamm.v1.ShareStateRequestH\x00\x12<\n\x10\x63heck_partitions\x18\x15 \x01(\x0b\x32 .klamm.v1.CheckPartitionsRequestH\x00\x12\x36\n\rwrite_markers\x18\x16 \x01(\x0b\x32\x1d.klamm.v1.WriteMarkersRequestH\x00\x12\x35\n\x10partitions_added\x18\x17 \x01(\x0b\x32\x19.klamm.v1.AddedPartitionsH\x00\x12(\n\x05moved\x18\x18 \x01(\x0b\x32\x17.klamm.v1.ForwardedMoveH\x00\x12\'\n\x05round\x18\x19 \x01(\x0b\x32\x16.klamm.v1.RoundRequestH\x00\x12\x11\n\tlost_take\x18\x0b \x01(\x03\x12\x16\n\x0eis_interrupted\x18\x0c \x01(\x08\x1a\xdf\x01\n\x0bOpenSession\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x11\n\tmember_id\x18\x02 \x01(\t\x12\x30\n\npartitions\x18\x03 \x03(\x0b\x32\x1c.klamm.v1.ForwardedPartition\x12\x12\n\nsession_id\x18\x04 \x01(\t\x12\x0c\n\x04user\x18\x05 \x01(\t\x12\x11\n\tbroker_id\x18\x06 \x01(\x05\x12\x12\n\ngeneration\x18\x07 \x01(\x05\x12\x30\n\x04kept\x18\x08 \x03(\x0b\x32\".klamm.v1.ForwardedAcknowledgement\x1a\x81\x01\n\x04Take\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x13\n\x0bmax_records\x18\x02 \x01(\x05\x12\x11\n\tmax_bytes\x18\x03 \x01(\x05\x12\x13\n\x0bmax_wait_ms\x18\x04 \x01(\x05\x12\x18\n\x10record_bytes_max\x18\x05 \x01(\x05\x12\x0e\n\x06number\x18\x06 \x01(\x03\x1a_\n\x0b\x41\x63knowledge\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12<\n\x10\x61\x63knowledgements\x18\x02 \x03(\x0b\x32\".klamm.v1.ForwardedAcknowledgementB\t\n\x07\x63ontent\"\xfe\x03\n\x11\x46orwardedResponse\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x12\n\nerror_code\x18\x02 \x01(\x05\x12\x15\n\rerror_message\x18\x03 \x01(\t\x12\x13\n\x0b\x62\x61se_offset\x18\x04 \x01(\x03\x12,\n\x04read\x18\x05 \x01(\x0b\x32\x1e.klamm.records.v1.ReadResponse\x12\x14\n\x0cmember_epoch\x18\x06 \x01(\x05\x12\x1d\n\x15heartbeat_interval_ms\x18\x07 \x01(\x05\x12#\n\x04jobs\x18\x08 \x03(\x0b\x32\x15.klamm.records.v1.Job\x12\x10\n\x08warnings\x18\t \x03(\t\x12\x13\n\x0b\x65rror_codes\x18\n \x03(\x05\x12\x35\n\x08\x66\x61ilures\x18\x0b \x03(\x0b\x32#.klamm.v1.ForwardedResponse.Failure\x12\x17\n\x0ftoo_large_bytes\x18\x0c \x01(\x05\x12\x31\n\x0bshare_state\x18\x14 \x01(\x0b\x32\x1c.klamm.v1.ShareStateResponse\x12&\n\x05round\x18\x15 \x01(\x0b\x32\x17.klamm.v1.RoundResponse\x1a?\n\x07\x46\x61ilure\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x12\n\nerror_code\x18\x03 \x01(\x05\"H\n\x12\x46orwardedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\"t\n\x0f\x46orwardedAppend\x12/\n\tpartition\x18\x01 \x01(\x0b\x32\x1c.klamm.v1.ForwardedPartition\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x0c\x12\x12\n\ntimeout_ms\x18\x03 \x01(\x05\x12\r\n\x05\x66lush\x18\x04 \x01(\x08\"j\n\rForwardedMove\x12/\n\tpartition\x18\x01 \x01(\x0b\x32\x1c.klamm.v1.ForwardedPartition\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\"l\n\rForwardedRead\x12.\n\x07request\x18\x01 \x01(\x0b\x32\x1d.klamm.records.v1.ReadRequest\x12\x11\n\tmax_bytes\x18\x02 \x01(\x05\x12\x18\n\x10record_bytes_max\x18\x03 \x01(\x05\"\x87\x01\n\x12\x46orwardedHeartbeat\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x11\n\tmember_id\x18\x02 \x01(\t\x12\x14\n\x0cmember_epoch\x18\x03 \x01(\x05\x12\x0e\n\x06topics\x18\x04 \x03(\t\x12\x11\n\tclient_id\x18\x05 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x06 \x01(\t\"\x9a\x01\n\x18\x46orwardedAcknowledgement\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12*\n\x07outcome\x18\x04 \x01(\x0e\x32\x19.klamm.records.v1.Outcome\x12\x0e\n\x06reason\x18\x05 \x01(\t\x12\x10\n\x08\x64\x65lay_ms\x18\x06 \x01(\x03\x32Q\n\nForwarding\x12\x43\n\x07\x46orward\x12\x19.klamm.v1.ForwardingFrame\x1a\x19.klamm.v1.ForwardingFrame(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'klamm.proto.forwarding_pb2', _globals)
 if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._options = None
-  _globals['_FORWARDINGFRAME']._serialized_start=132
-  _globals['_FORWARDINGFRAME']._serialized_end=182
-  _globals['_FORWARDEDREQUEST']._serialized_start=185
-  _globals['_FORWARDEDREQUEST']._serialized_end=1392
-  _globals['_FORWARDEDREQUEST_OPENSESSION']._serialized_start=929
-  _globals['_FORWARDEDREQUEST_OPENSESSION']._serialized_end=1152
-  _globals['_FORWARDEDREQUEST_TAKE']._serialized_start=1155
-  _globals['_FORWARDEDREQUEST_TAKE']._serialized_end=1284
-  _globals['_FORWARDEDREQUEST_ACKNOWLEDGE']._serialized_start=1286
-  _globals['_FORWARDEDREQUEST_ACKNOWLEDGE']._serialized_end=1381
-  _globals['_FORWARDEDRESPONSE']._serialized_start=1395
-  _globals['_FORWARDEDRESPONSE']._serialized_end=1865
-  _globals['_FORWARDEDRESPONSE_FAILURE']._serialized_start=1802
-  _globals['_FORWARDEDRESPONSE_FAILURE']._serialized_end=1865
-  _globals['_FORWARDEDPARTITION']._serialized_start=1867
-  _globals['_FORWARDEDPARTITION']._serialized_end=1939
-  _globals['_FORWARDEDAPPEND']._serialized_start=1941
-  _globals['_FORWARDEDAPPEND']._serialized_end=2057
-  _globals['_FORWARDEDMOVE']._serialized_start=2059
-  _globals['_FORWARDEDMOVE']._serialized_end=2165
-  _globals['_FORWARDEDREAD']._serialized_start=2167
-  _globals['_FORWARDEDREAD']._serialized_end=2275
-  _globals['_FORWARDEDHEARTBEAT']._serialized_start=2278
-  _globals['_FORWARDEDHEARTBEAT']._serialized_end=2413
-  _globals['_FORWARDEDACKNOWLEDGEMENT']._serialized_start=2416
-  _globals['_FORWARDEDACKNOWLEDGEMENT']._serialized_end=2570
-  _globals['_FORWARDING']._serialized_start=2572
-  _globals['_FORWARDING']._serialized_end=2653
+  _globals['_FORWARDINGFRAME']._serialized_start=158
+  _globals['_FORWARDINGFRAME']._serialized_end=208
+  _globals['_FORWARDEDREQUEST']._serialized_start=211
+  _globals['_FORWARDEDREQUEST']._serialized_end=1459
+  _globals['_FORWARDEDREQUEST_OPENSESSION']._serialized_start=996
+  _globals['_FORWARDEDREQUEST_OPENSESSION']._serialized_end=1219
+  _globals['_FORWARDEDREQUEST_TAKE']._serialized_start=1222
+  _globals['_FORWARDEDREQUEST_TAKE']._serialized_end=1351
+  _globals['_FORWARDEDREQUEST_ACKNOWLEDGE']._serialized_start=1353
+  _globals['_FORWARDEDREQUEST_ACKNOWLEDGE']._serialized_end=1448
+  _globals['_FORWARDEDRESPONSE']._serialized_start=1462
+  _globals['_FORWARDEDRESPONSE']._serialized_end=1972
+  _globals['_FORWARDEDRESPONSE_FAILURE']._serialized_start=1909
+  _globals['_FORWARDEDRESPONSE_FAILURE']._serialized_end=1972
+  _globals['_FORWARDEDPARTITION']._serialized_start=1974
+  _globals['_FORWARDEDPARTITION']._serialized_end=2046
+  _globals['_FORWARDEDAPPEND']._serialized_start=2048
+  _globals['_FORWARDEDAPPEND']._serialized_end=2164
+  _globals['_FORWARDEDMOVE']._serialized_start=2166
+  _globals['_FORWARDEDMOVE']._serialized_end=2272
+  _globals['_FORWARDEDREAD']._serialized_start=2274
+  _globals['_FORWARDEDREAD']._serialized_end=2382
+  _globals['_FORWARDEDHEARTBEAT']._serialized_start=2385
+  _globals['_FORWARDEDHEARTBEAT']._serialized_end=2520
+  _globals['_FORWARDEDACKNOWLEDGEMENT']._serialized_start=2523
+  _globals['_FORWARDEDACKNOWLEDGEMENT']._serialized_end=2677
+  _globals['_FORWARDING']._serialized_start=2679
+  _globals['_FORWARDING']._serialized_end=2760
 # @@protoc_insertion_point(module_scope)

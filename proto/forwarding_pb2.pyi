@@ -10,6 +10,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from klamm.proto import records_pb2 as _records_pb2
+from klamm.proto import rounds_pb2 as _rounds_pb2
 from klamm.proto import share_state_pb2 as _share_state_pb2
 from klamm.proto import transactions_pb2 as _transactions_pb2
 import builtins as _builtins
@@ -171,6 +172,7 @@ class ForwardedRequest(_message.Message):
     WRITE_MARKERS_FIELD_NUMBER: _builtins.int
     PARTITIONS_ADDED_FIELD_NUMBER: _builtins.int
     MOVED_FIELD_NUMBER: _builtins.int
+    ROUND_FIELD_NUMBER: _builtins.int
     LOST_TAKE_FIELD_NUMBER: _builtins.int
     IS_INTERRUPTED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
@@ -215,6 +217,8 @@ class ForwardedRequest(_message.Message):
 
     @_builtins.property
     def moved(self) -> Global___ForwardedMove: ...
+    @_builtins.property
+    def round(self) -> _rounds_pb2.RoundRequest: ...
     def __init__(
         self,
         *,
@@ -233,14 +237,15 @@ class ForwardedRequest(_message.Message):
         write_markers: _transactions_pb2.WriteMarkersRequest | None = ...,
         partitions_added: _transactions_pb2.AddedPartitions | None = ...,
         moved: Global___ForwardedMove | None = ...,
+        round: _rounds_pb2.RoundRequest | None = ...,
         lost_take: _builtins.int = ...,
         is_interrupted: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
@@ -286,6 +291,7 @@ class ForwardedResponse(_message.Message):
     FAILURES_FIELD_NUMBER: _builtins.int
     TOO_LARGE_BYTES_FIELD_NUMBER: _builtins.int
     SHARE_STATE_FIELD_NUMBER: _builtins.int
+    ROUND_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     error_code: _builtins.int
     error_message: _builtins.str
@@ -319,6 +325,8 @@ class ForwardedResponse(_message.Message):
 
     @_builtins.property
     def share_state(self) -> _share_state_pb2.ShareStateResponse: ...
+    @_builtins.property
+    def round(self) -> _rounds_pb2.RoundResponse: ...
     def __init__(
         self,
         *,
@@ -335,10 +343,11 @@ class ForwardedResponse(_message.Message):
         failures: _abc.Iterable[Global___ForwardedResponse.Failure] | None = ...,
         too_large_bytes: _builtins.int = ...,
         share_state: _share_state_pb2.ShareStateResponse | None = ...,
+        round: _rounds_pb2.RoundResponse | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read", "share_state", b"share_state"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read", "round", b"round", "share_state", b"share_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "round", b"round", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -594,6 +594,27 @@ class ClientQuotaRecord(_message.Message):
 Global___ClientQuotaRecord: _TypeAlias = ClientQuotaRecord  # noqa: Y015
 
 @_typing.final
+class RoundRecord(_message.Message):
+    """A broker has claimed this number for a round, which is a state of the cluster in its bucket."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NUMBER_FIELD_NUMBER: _builtins.int
+    number: _builtins.int
+    def __init__(
+        self,
+        *,
+        number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RoundRecord: _TypeAlias = RoundRecord  # noqa: Y015
+
+@_typing.final
 class RecoveryRecord(_message.Message):
     """The last `klamm recover`. Only snapshots have this record."""
 
@@ -665,6 +686,7 @@ class MetadataRecord(_message.Message):
     SCRAM_CREDENTIAL_FIELD_NUMBER: _builtins.int
     CLIENT_QUOTA_FIELD_NUMBER: _builtins.int
     REMOTE_LOG_FIELD_NUMBER: _builtins.int
+    ROUND_FIELD_NUMBER: _builtins.int
     RECOVERY_FIELD_NUMBER: _builtins.int
     DELETED_TOPICS_FIELD_NUMBER: _builtins.int
     @_builtins.property
@@ -696,6 +718,8 @@ class MetadataRecord(_message.Message):
     @_builtins.property
     def remote_log(self) -> _bucket_pb2.RemoteLogRecord: ...
     @_builtins.property
+    def round(self) -> Global___RoundRecord: ...
+    @_builtins.property
     def recovery(self) -> Global___RecoveryRecord: ...
     @_builtins.property
     def deleted_topics(self) -> Global___DeletedTopicsRecord: ...
@@ -716,14 +740,15 @@ class MetadataRecord(_message.Message):
         scram_credential: Global___ScramCredentialRecord | None = ...,
         client_quota: Global___ClientQuotaRecord | None = ...,
         remote_log: _bucket_pb2.RemoteLogRecord | None = ...,
+        round: Global___RoundRecord | None = ...,
         recovery: Global___RecoveryRecord | None = ...,
         deleted_topics: Global___DeletedTopicsRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "round", b"round", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "round", b"round", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota", "remote_log", "recovery", "deleted_topics"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota", "remote_log", "round", "recovery", "deleted_topics"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 

@@ -86,6 +86,7 @@ COMMANDS_OF_BROKERS: Final = frozenset(
         "replica_conflict",
         "complete_reassignments",
         "commit_remote_log",
+        "claim_round",
     }
 )
 """A broker sends these for itself, and names itself in them."""

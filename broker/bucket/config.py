@@ -21,3 +21,15 @@ class BucketConfig:
         parse_int(minimum=1),
         "How often the broker looks for records that it must upload.",
     )
+    backup_interval_ms: int = setting(
+        "remote.log.backup.interval.ms",
+        10_000,
+        parse_int(minimum=100),
+        "How often the cluster puts its newest records and metadata into the bucket. A restore loses about this much.",
+    )
+    backup_retention_ms: int = setting(
+        "remote.log.backup.retention.ms",
+        86_400_000,
+        parse_int(minimum=0),
+        "How far `klamm restore --at` can go back. Deleted records stay in the bucket for this long.",
+    )

@@ -6,6 +6,7 @@ import asyncio
 
 from ...proto.errors import KafkaError
 from ...proto.identifiers import Offset
+from ...proto.records.batch import Buffer
 from .errors import CorruptFileError, LogCorruptError
 from .partition_log import PartitionLog
 from .producers.open_transactions import AbortMarker
@@ -24,6 +25,14 @@ def position_of(log: PartitionLog, offset: int) -> int:
     except (OSError, CorruptFileError) as error:
         raise log.storage.error(f"cannot find offset {offset}", error) from error
     return position if segment is log.segments.containing(offset) else 0
+
+
+def read_also_hidden(log: PartitionLog, offset: int, end_offset: int, max_bytes: int) -> Buffer:
+    """Like `PartitionLog.view`, but `offset` may be below the log start, as long as a segment has it."""
+    try:
+        return log.internals.reader.read(offset, max_bytes, end_offset, True, log_end_offset=log.log_end_offset)
+    except OSError as error:
+        raise log.storage.error(f"read at offset {offset} failed", error) from error
 
 
 def abort_markers(log: PartitionLog, start: int, end: int) -> list[AbortMarker]:

@@ -1,8 +1,11 @@
-"""Deletes the objects that nothing can list any more. No object is deleted for its age.
+"""Deletes the rounds that have expired, and then the objects that no round needs and nothing can list any more.
 
-It goes by a *horizon*: the oldest metadata that may still be restored. An object that the horizon does not list, and
-whose generation is not above the horizon's, is in no later list either (`controller/decisions/remote_logs.py`). So a
-sweep is safe with any metadata that were once committed, and several brokers may sweep at the same time.
+It keeps the last round that this broker has made, all later ones, and the full ones that `--at` may still ask for. No
+later round needs anything else from before that one (`rounds.py`), however late a deletion arrives.
+
+The objects of partitions go by a *horizon*: the metadata of the oldest round that is kept. An object that the horizon
+does not list, and whose generation is not above the horizon's, is in no later list either
+(`controller/decisions/remote_logs.py`). So several brokers may sweep at the same time. None is deleted for its age.
 """
 
 from __future__ import annotations
@@ -10,25 +13,95 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
+from contextlib import suppress
+from itertools import pairwise
 from typing import Final
 
+from ...cluster.clock import Clock
+from ...cluster.confirmed_clock import confirmed_wall_ms
 from ...cluster.image import MetadataImage
 from ...proto.identifiers import TopicIdPartition
+from ...proto.rounds_pb2 import Round
 from ..bucket.bucket import Bucket
 from ..bucket.object_list import ObjectList
 from ..bucket.objects import LOGS, Name, folder_of
+from ..bucket.round_objects import OWNS, ROUNDS, RoundName, decode, image_of, named_clusters, round_names, round_of_tail
 from ..bucket.store import UnreadableObjectError
+from .rounds import LastRound
 
 logger = logging.getLogger(__name__)
 
 _DELETES_MAX: Final = 16
+_SWEEP_MS_MAX: Final = 3_600_000
+"""A put may land after the sweep that would have deleted it."""
+
+
+class Sweeper:
+    """Lists the bucket only if there is a new round, or some time has passed."""
+
+    def __init__(self, bucket: Bucket, retention_ms: int, clock: Clock) -> None:
+        self._bucket = bucket
+        self._retention_ms = retention_ms
+        self._clock = clock
+        self._last: RoundName | None = None  # what the last sweep went by
+        self._horizon: RoundName | None = None
+        self._swept_ms = 0  # wall time of the last sweep that has listed everything
+
+    async def sweep(self, last: LastRound) -> int:
+        """Returns how many objects it has deleted. :raises BucketError: try again."""
+        bucket, now_ms = self._bucket, self._clock.wall_ms()
+        is_due = not 0 <= now_ms - self._swept_ms < min(_SWEEP_MS_MAX, self._retention_ms)
+        if last.name == self._last and not is_due:
+            return 0
+        keys = [key async for key, _ in bucket.list(bucket.prefix + ROUNDS)]
+        older = [each for each in round_names(keys) if each.number < last.name.number]
+        kept = kept_rounds(older, last.name, self._retention_ms, confirmed_wall_ms(self._clock))
+        count = await _delete_all(bucket, _each(each.key for each in older if each not in kept))
+        numbers, needed = {each.number for each in kept}, {each.key for each in last.state.tails}
+        tails = {key: number for key in keys if (number := round_of_tail(key)) is not None and key not in needed}
+        count += await _delete_all(
+            bucket, _each(key for key, number in tails.items() if number <= last.name.number and number not in numbers)
+        )
+        owned = {f"{each}/" for each in named_clusters(keys, last.name.cluster_id, OWNS)}
+        if is_due or owned - bucket.owned or [*kept, last.name][0] != self._horizon:
+            bucket.owned |= owned
+            for prefix in sorted(owned):
+                count += await _delete_all(bucket, (key async for key, _ in bucket.list(prefix) if not Name.of(key)))
+            count += await sweep(bucket, await self._oldest_image(kept) or last.image)
+            self._horizon, self._swept_ms = [*kept, last.name][0], now_ms
+        self._last = last.name
+        return count
+
+    async def _oldest_image(self, kept: list[RoundName]) -> MetadataImage | None:
+        for name in kept:
+            with suppress(UnreadableObjectError):  # nobody can restore that one
+                return image_of(decode(Round, name.key, await self._bucket.get(name.key)))
+        return None
+
+
+def kept_rounds(older: list[RoundName], last: RoundName, retention_ms: int, now_ms: int | None) -> list[RoundName]:
+    """Returns those of the rounds before `last` that stay. Nothing expires by a clock that is in doubt (rule 42).
+
+    A round stands for the time up to the next one. So the last state of an idle cluster outlives its next change.
+    """
+    full = [each for each in older if each.is_full and retention_ms]
+    return [each for each, after in pairwise([*full, last]) if now_ms is None or now_ms < after.time_ms + retention_ms]
 
 
 async def sweep(bucket: Bucket, horizon: MetadataImage) -> int:
-    """Returns how many objects it has deleted. :raises BucketError: try again."""
+    """Deletes objects of partitions, and returns how many. :raises BucketError: try again."""
+    return await _delete_all(bucket, _unneeded(bucket, horizon))
+
+
+async def _each(keys: Iterable[str]) -> AsyncIterator[str]:
+    for key in keys:
+        yield key
+
+
+async def _delete_all(bucket: Bucket, keys: AsyncIterator[str]) -> int:
     count, doomed = 0, []
-    async for key in _unneeded(bucket, horizon):
+    async for key in keys:
         doomed.append(key)
         if len(doomed) >= _DELETES_MAX:
             count, doomed = count + await _delete(bucket, doomed), []

@@ -7,6 +7,7 @@ import logging
 import os
 from collections import Counter
 from collections.abc import Callable, Coroutine, Hashable
+from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
@@ -15,9 +16,10 @@ from ...cluster.recovery import Recovery
 from ...cluster.remote_log import starting_at
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.command_pb2 import Command, CommitRemoteLogCommand
-from ...proto.errors import ErrorCode, KafkaStorageError
+from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import NONE_ID, BrokerEpoch, Offset
 from ...transport.cancellation import end_tasks
+from ...transport.node_network import NodeNetwork
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
 from ..bucket.downloads import Downloads
@@ -26,13 +28,18 @@ from ..bucket.objects import blocks_of
 from ..bucket.store import BucketError, UnreadableObjectError
 from ..log.disk_gauge import DiskGauge
 from ..membership.metadata_follower import MetadataFollower
+from ..peers.links import Links
+from ..peers.service import ForwardingService
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from ..replication.problems import ProblemKind
 from ..replication.replica_manager import ReplicaManager
 from ..replication.streams.command_sender import Submit
+from ..transactions.coordinator import TransactionCoordinator
+from .cuts import Cuts
+from .rounds import Rounds
 from .rules import Backlog, is_upload_due
-from .sweep import sweep
+from .sweep import Sweeper
 from .uploader import Uploader
 
 logger = logging.getLogger(__name__)
@@ -43,8 +50,7 @@ SLOW_MS_MAX: Final = 300_000
 _BACKLOG_SHARE_MAX: Final = 0.1
 """Of a disk's free space. Fast producers can fill a small disk before those times are over."""
 _REVIEW_MS_MAX: Final = 30_000
-_SWEEP_MS_MAX: Final = 3_600_000
-"""A put may land after the sweep that would have deleted it."""
+_LAST_ROUND_MS: Final = 3_000
 _SCRUB_MS: Final = 60_000
 _METADATA_WAIT_MS: Final = 10_000
 _COMMIT_ATTEMPTS: Final = 3
@@ -62,6 +68,9 @@ class Tiering:
         metadata: MetadataFollower,
         broker_epoch: Callable[[], BrokerEpoch],
         submit: Submit,
+        transactions: TransactionCoordinator,
+        forwarding: ForwardingService,
+        network: NodeNetwork,
         clock: Clock,
         retention_check_interval_ms: int,
         on_fatal: Callable[[Exception], None],
@@ -83,7 +92,19 @@ class Tiering:
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._review_ms = 0
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
-        self._swept: tuple[object, int] = (None, 0)  # the records that the last sweep went by, and when it began
+        self._sweeper = Sweeper(bucket, config.backup_retention_ms, clock)
+        self.rounds: Final = Rounds(
+            bucket,
+            config,
+            cuts=Cuts(bucket, self._partitions, metadata, transactions, self.uploaders),
+            # Commits wait for the steps of a round, so these must not queue behind records.
+            links=Links(self._partitions.broker_id, lambda: metadata.image, forwarding, network),
+            partitions=self._partitions,
+            metadata=metadata,
+            broker_epoch=broker_epoch,
+            submit=submit,
+        )
+        forwarding.handlers["round"] = self.rounds.handle
         self._partitions.on_created = self._give_history
         replicas.commit_start = self._commit_start
 
@@ -98,11 +119,13 @@ class Tiering:
 
     def start(self) -> None:
         self._start("tick", self._keep_ticking)
+        self._start("rounds", self.rounds.run)
 
     async def stop(self) -> None:
         histories = [each.history for each in self._partitions.by_key.values() if each.history is not None]
         await end_tasks(*self._tasks.values(), *(each.loading for each in histories))
         await self.downloads.close()
+        await self.rounds.close()
 
     def _start(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Runs `work` in the background, unless that with this key is still running."""
@@ -138,6 +161,7 @@ class Tiering:
             if partition.leader is not None:
                 self._lead(partition, partition.leader, partition.history, is_review)
         self._report_backlog(now_ms)
+        self.rounds.report()
         self.downloads.forget_unused()
 
     def start_afresh(self) -> None:
@@ -199,15 +223,16 @@ class Tiering:
 
     # --- the whole bucket ------------------------------------------------------------------------------------
 
+    async def back_up_before_stop(self) -> None:
+        """A planned stop of the whole cluster then loses nothing, but it does not wait long for the bucket."""
+        with suppress(KafkaError):
+            await self.rounds.back_up(int(_LAST_ROUND_MS * self._partitions.timeout_factor))
+
     async def _sweep(self) -> None:
-        image, now_ms = self._metadata.image, self.clock.monotonic_ms()
-        if min(filter(image.is_active, image.brokers), default=None) != self._partitions.broker_id:
-            return
-        if image.remote_logs is not self._swept[0] or now_ms - self._swept[1] >= _SWEEP_MS_MAX:
+        if self.rounds.is_in_charge and self.rounds.last is not None:
             try:
-                if count := await sweep(self.bucket, image):
+                if count := await self._sweeper.sweep(self.rounds.last):
                     logger.info("objects_deleted count=%d", count)
-                self._swept = image.remote_logs, now_ms
             except BucketError as error:
                 logger.info("sweep_failed error=%s", error)
 

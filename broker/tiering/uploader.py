@@ -283,6 +283,7 @@ class Uploader:
                 break
         if offset >= stable_offset:
             self._waiting_since_ms = self.behind_since_ms = None
+            self.is_flush_wanted = False
         return self._record(old, objects, start)
 
     async def _producers_at(self, offset: int) -> ProducerStates:

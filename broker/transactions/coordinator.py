@@ -26,6 +26,7 @@ from ..coordination.state_log import StateLog, StateLogs
 from ..coordination.state_topic import StateTopicConfig, Submit
 from ..membership.producer_ids import ProducerIds
 from ..replication.transactions.verification import VerificationRequest
+from .commit_hold import CommitHold
 from .config import TransactionConfig
 from .decisions import EPOCH_BUMPS, Request, Response, TransactionContext, refused
 from .marker_writer import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
@@ -44,6 +45,7 @@ from .requests import (
     TransactionPartition,
 )
 from .shard import TransactionShard, TransactionShardContext
+from .transaction import Transaction
 
 logger = logging.getLogger(__name__)
 
@@ -104,6 +106,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             too_long=ErrorCode.INVALID_REQUEST,
         )
         self._config = config
+        self.hold: Final = CommitHold()
         self._supply = ProducerIdSupply(producer_ids)
         self._clock = clock
         self._context: TransactionShardContext = TransactionShardContext(
@@ -161,9 +164,19 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
 
     async def end(self, request: EndTransactionRequest) -> ProducerResult:
         """Commits or aborts. The answer says what the producer must use for its next transaction."""
-        result = await self._ask_with_id(request)
+        if request.commits:
+            await self.hold.wait()
+        self.hold.passed += request.commits
+        try:
+            result = await self._ask_with_id(request)
+        finally:
+            self.hold.passed -= request.commits
         assert isinstance(result, ProducerResult)
         return result
+
+    def committing(self) -> Sequence[Transaction]:
+        """Returns the transactions whose commit is decided, and has not reached all their partitions yet."""
+        return [each for shard in self._shards.values() for each in shard.committing.values() if each.is_committing]
 
     async def attend(self, session: ProducerSession) -> ErrorCode:
         """Returns when the stream has become useless: the coordinator has moved, or another producer uses the id.

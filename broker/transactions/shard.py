@@ -43,6 +43,7 @@ class TransactionShard(Shard[Transaction]):
         self._lossy_epoch = lossy_epoch
         self.context: TransactionShardContext = context
         self._deliveries: dict[str, MarkerDelivery] = {}  # by transactional id
+        self.committing: dict[str, Transaction] = {}  # it may have some that have ended since
 
     def new_replay(self) -> TransactionReplay:
         return TransactionReplay(str(self), self._lossy_epoch)
@@ -64,11 +65,17 @@ class TransactionShard(Shard[Transaction]):
 
     def add(self, key: str, machine: Transaction) -> TransactionEntry:
         self.context.id_count += 1
+        if machine.is_committing:
+            self.committing[key] = machine
         return super().add(key, machine)
 
     def decided(self, entry: TransactionEntry) -> None:
         if not self.holds(entry):
             return
+        if entry.machine.is_committing:
+            self.committing[entry.key] = entry.machine
+        else:
+            self.committing.pop(entry.key, None)
         if entry.machine.is_gone:
             self.remove(entry)
         else:

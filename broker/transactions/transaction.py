@@ -194,6 +194,12 @@ class Transaction:
         return is_prepared and self._progress is _Progress.WRITTEN
 
     @property
+    def is_committing(self) -> bool:
+        """True if a commit may be decided while some of its partitions lack their markers."""
+        is_decided = self.metadata is not None and self.metadata.state is TransactionState.PREPARE_COMMIT
+        return self._is_entering_log or (is_decided and not self._has_all_markers)
+
+    @property
     def _is_put_off(self) -> bool:
         """True if nobody waits for the Complete record."""
         return self._has_all_markers and not self._waiting

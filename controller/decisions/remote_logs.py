@@ -10,10 +10,10 @@ from __future__ import annotations
 from ...cluster.image import MetadataImage
 from ...cluster.remote_log import following
 from ...proto.bucket_pb2 import RemoteLogRecord
-from ...proto.command_pb2 import CommandResponse, CommitRemoteLogCommand
+from ...proto.command_pb2 import ClaimRoundCommand, CommandResponse, CommitRemoteLogCommand
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId, TopicIdPartition
-from ...proto.metadata_pb2 import MetadataRecord
+from ...proto.metadata_pb2 import MetadataRecord, RoundRecord
 from .brokers import broker_epoch_error
 from .result import ControllerResult, refused
 
@@ -39,6 +39,16 @@ def decide_commit_remote_log(image: MetadataImage, command: CommitRemoteLogComma
     if not _is_complete(new) or (old.is_tiered and loses_records):
         return refused(ErrorCode.INVALID_REQUEST, "the offsets do not fit the objects, or the earlier record")
     return ControllerResult((MetadataRecord(remote_log=new),), CommandResponse())
+
+
+def decide_claim_round(image: MetadataImage, command: ClaimRoundCommand) -> ControllerResult:
+    """Puts the rounds of all brokers into one order. A round's number is the end offset of its metadata."""
+    error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
+    if error is not None:
+        return refused(error.error_code, error.message)
+    if not image.round_number == command.replaces < command.number <= image.end_offset:
+        return refused(ErrorCode.INVALID_UPDATE_VERSION)
+    return ControllerResult((MetadataRecord(round=RoundRecord(number=command.number)),), CommandResponse())
 
 
 def untiered_records(image: MetadataImage, topic_name: str) -> list[MetadataRecord]:

@@ -10,7 +10,7 @@ start side by side, and a second recovery reads the first one's state, so it can
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -83,12 +83,16 @@ def survey_controller(folder: ControllerFolder) -> ControllerSurvey:
     return survey
 
 
-def write_recovered(plan: RecoveryPlan, folders: Sequence[ControllerFolder], name: str) -> None:
+def write_recovered(
+    plan: RecoveryPlan, folders: Sequence[ControllerFolder], name: str, quorum: Iterable[Voter] | None = None
+) -> None:
     """Makes these controllers the whole quorum, with the planned state. Old files move to set-aside-`name`.
+
+    With `quorum`, there are further controllers, whose folders get the same state on their own machines.
 
     :raises DataFolderError: one of the controllers is running; nothing was changed
     """
-    voters = VoterSet.of(folder.voter for folder in folders).voters
+    voters = VoterSet.of(quorum or (folder.voter for folder in folders)).voters
     entries = [(NO_OP, plan.last_index - 1, plan.term), (NO_OP, plan.last_index, plan.term)]
     voter_set = VoterSet(voters, recovered_index=plan.last_index)
     snapshot = Snapshot(entries[0], entries[1], plan.state.snapshot(), voter_set.encode()).encode()

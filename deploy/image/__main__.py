@@ -7,6 +7,7 @@
     join            prepare the volume of a controller that is added to a running cluster; then start the container
     readmit         let a controller that lost its data join its quorum again; then start the container
     recover ...     `klamm recover` with the settings and the volume of this container
+    restore URL ... the same for `klamm restore` from a bucket
 
 With the variables of Confluent's schema registry, it runs Klamm's registry instead (registry_variables.py). With
 KLAMM_REGISTRY=true, it runs one beside the node.
@@ -100,8 +101,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
         from ..node import recover  # it imports gRPC, too
 
         return recover.main(["--config", str(file), *given])
+    if command == "restore":
+        from ..node import restore
+
+        return restore.main(["--config", str(file), *given])
     if command not in ("", "start"):
-        print(f"unknown command {command!r}: use start, config, join, readmit, recover or NAME=VALUE", file=sys.stderr)
+        known = "start, config, join, readmit, recover, restore or NAME=VALUE"
+        print(f"unknown command {command!r}: use {known}", file=sys.stderr)
         return NEEDS_A_HUMAN
     try:
         return _run(settings, file, environment, registry)

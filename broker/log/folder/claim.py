@@ -28,6 +28,8 @@ from .run_marker import RUN_MARKER
 
 logger = logging.getLogger(__name__)
 
+RESTORING: Final = ".klamm_restoring"
+"""This file is in the folder while `klamm restore` fills it."""
 _OWN_FILES: Final = (RUN_MARKER, CHECKED_CHECKPOINT)
 """Only a broker of Klamm writes these."""
 

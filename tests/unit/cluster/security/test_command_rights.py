@@ -149,6 +149,7 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         "replica_failed",
         "replica_conflict",
         "commit_remote_log",
+        "claim_round",
         "complete_reassignments",
         "broker_file",
         "controller_file",

@@ -1,0 +1,77 @@
+"""The names and the format of the objects from which a cluster is restored (`rounds.proto`). Pure.
+
+CLUSTER/rounds/round-NUMBER-TIME-KIND     a `Round`. A `full` one needs no tail of an earlier round
+CLUSTER/rounds/tail-NUMBER-RANDOM         a `Tail`
+CLUSTER/rounds/restored-from-OLD          the `RestorePlan` by which this cluster was made
+CLUSTER/rounds/owns-OLD                   it has taken over that cluster, and deletes below its prefix
+"""
+
+from __future__ import annotations
+
+import gzip
+import re
+import zlib
+from collections.abc import Iterable
+from typing import Final, NamedTuple, TypeVar
+
+from ...cluster.image import MetadataImage
+from ...proto.rounds_pb2 import RestorePlan, Round
+from .store import DamagedObjectError
+
+ROUNDS: Final = "rounds/"
+RESTORED_FROM: Final = f"{ROUNDS}restored-from-"
+OWNS: Final = f"{ROUNDS}owns-"
+_ROUND: Final = re.compile(rf"([^/]+)/{ROUNDS}round-(\d+)-(\d+)-(full|next)")
+_TAIL: Final = re.compile(rf"[^/]+/{ROUNDS}tail-(\d+)-[0-9a-f]+")
+
+Stored = TypeVar("Stored", Round, RestorePlan)
+
+
+class RoundName(NamedTuple):
+    """What the key of a round says. The controllers give out each number once."""
+
+    cluster_id: str
+    number: int
+    time_ms: int
+    is_full: bool
+
+    @property
+    def key(self) -> str:
+        return f"{self.cluster_id}/{ROUNDS}round-{self.number:020}-{self.time_ms}-{'full' if self.is_full else 'next'}"
+
+
+def round_names(keys: Iterable[str]) -> list[RoundName]:
+    """Returns the rounds among these keys. Those of one cluster are in order, oldest first."""
+    found = filter(None, map(_ROUND.fullmatch, keys))
+    return sorted(RoundName(each[1], int(each[2]), int(each[3]), each[4] == "full") for each in found)
+
+
+def tail_key(prefix: str, number: int, random_part: bytes) -> str:
+    return f"{prefix}{ROUNDS}tail-{number:020}-{random_part.hex()}"
+
+
+def round_of_tail(key: str) -> int | None:
+    """Returns the number of the round for which a tail was put, or None if the key is not that of a tail."""
+    return None if (found := _TAIL.fullmatch(key)) is None else int(found[1])
+
+
+def named_clusters(keys: Iterable[str], cluster_id: str, kind: str) -> list[str]:
+    """Returns the old clusters that the objects of the kind `RESTORED_FROM` or `OWNS` name."""
+    prefix = f"{cluster_id}/{kind}"
+    return sorted(key.removeprefix(prefix) for key in keys if key.startswith(prefix))
+
+
+def encode(message: Round | RestorePlan) -> bytes:
+    return gzip.compress(message.SerializeToString(), compresslevel=1, mtime=0)
+
+
+def decode(kind: type[Stored], key: str, data: bytes) -> Stored:
+    """:raises DamagedObjectError: it is cut short, or fails its checksum."""
+    try:
+        return kind.FromString(zlib.decompress(data, wbits=31))
+    except zlib.error:
+        raise DamagedObjectError(f"{key} is damaged") from None
+
+
+def image_of(state: Round) -> MetadataImage:
+    return MetadataImage.empty().replay(state.records, state.number)

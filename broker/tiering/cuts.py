@@ -1,0 +1,235 @@
+"""A leader's part in a round: it takes the ends of its partitions, and puts their newest batches as a *tail*.
+
+The ends of all brokers must be one consistent cut (rule B14). Each step begins when all brokers have finished the last:
+
+    PREPARE       catch up with the round's metadata, and see that no commit is stuck
+    HOLD          delay new commits, and wait until the decided ones have all their markers
+    TAKE_STARTS   the ends of __consumer_offsets, and the starts of all partitions
+    TAKE_ENDS     the ends of all other partitions
+    RELEASE       let commits go on. The cut is void if the hold has ended before
+    PUT_TAIL      read what the bucket lacks up to these ends, and put it
+
+So a transaction that is open in one partition at the cut is committed in none. Whatever has been noted as done, such as
+a committed offset, a finished job, or a delayed record that was moved on, has its records before the ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from crc32c import crc32c
+
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.errors import ErrorCode, KafkaError
+from ...proto.records.batch import batches
+from ...proto.rounds_pb2 import RoundPartition, RoundRequest, RoundResponse, Tail
+from ..bucket.bucket import Bucket
+from ..bucket.objects import OBJECT_BYTES
+from ..bucket.round_objects import tail_key
+from ..bucket.store import BucketError
+from ..log.copy_source import position_of, read_also_hidden
+from ..membership.metadata_follower import MetadataFollower
+from ..replication.leader_replica import PartitionKey
+from ..replication.partition import Partition
+from ..replication.partitions import Partitions
+from ..transactions.coordinator import TransactionCoordinator
+from ..transactions.marker_writer import OFFSETS_TOPIC
+from .uploader import Uploader
+
+WAIT_MS: Final = 2_000
+"""How long PREPARE waits for the metadata, and for commits."""
+BACKLOG_BYTES_MAX: Final = 2 * OBJECT_BYTES
+"""A longer backlog is uploaded whatever remote.copy.lag.* say. A round waits if it would need twice as much."""
+_READ_BYTES: Final = 512 << 10
+_POLL_S: Final = 0.002
+
+
+class RoundError(KafkaError):
+    """This attempt to make a round has failed. The next one may succeed."""
+
+    error_code = ErrorCode.OPERATION_NOT_ATTEMPTED
+
+
+@dataclass(slots=True)
+class _Cut:
+    cut_id: int
+    starts: dict[PartitionKey, int] = field(default_factory=dict)
+    ends: dict[PartitionKey, int] = field(default_factory=dict)
+
+
+class Cuts:
+    """One per broker. It takes part in the attempt that has begun last."""
+
+    def __init__(
+        self,
+        bucket: Bucket,
+        partitions: Partitions,
+        metadata: MetadataFollower,
+        transactions: TransactionCoordinator,
+        uploaders: Mapping[Partition, Uploader],
+    ) -> None:
+        self._bucket = bucket
+        self._partitions = partitions
+        self._metadata = metadata
+        self._transactions = transactions
+        self._uploaders = uploaders
+        self._cut = _Cut(0)
+
+    async def take_step(self, request: RoundRequest) -> RoundResponse:
+        """:raises KafkaError: the attempt has failed."""
+        step, hold = request.step, self._transactions.hold
+        if step == RoundRequest.PREPARE:
+            return await self._prepare(request)
+        if request.cut_id != (cut := self._cut).cut_id:
+            raise RoundError("another round has begun")
+        if step == RoundRequest.HOLD:
+            await self._hold(request.hold_ms)
+        elif step == RoundRequest.TAKE_STARTS:
+            led = self._led()
+            cut.starts = {each.key: each.start_offset for each in led}
+            cut.ends = {each.key: each.high_watermark for each in led if each.topic == OFFSETS_TOPIC}
+        elif step == RoundRequest.TAKE_ENDS:
+            cut.ends = {each.key: each.high_watermark for each in self._led()} | cut.ends
+        elif step == RoundRequest.RELEASE:
+            if not hold.is_held:
+                raise RoundError(f"the brokers have not taken their ends within {request.hold_ms} ms")
+            hold.end()
+        else:
+            return await self._put_tail(cut, request)
+        return RoundResponse()
+
+    def _led(self) -> list[Partition]:
+        return [each for each in self._partitions.by_key.values() if each.leader is not None]
+
+    async def _prepare(self, request: RoundRequest) -> RoundResponse:
+        self._transactions.hold.end()
+        self._cut, wait_ms = _Cut(request.cut_id), int(WAIT_MS * self._partitions.timeout_factor)
+        if not await self._metadata.wait_for(request.round, wait_ms):
+            raise RoundError("its metadata are behind")
+        ends_ms = self._partitions.clock.monotonic_ms() + wait_ms
+        for transaction, state in [(each, each.metadata) for each in self._transactions.committing()]:
+            while transaction.is_committing and transaction.metadata is state:
+                if self._partitions.clock.monotonic_ms() > ends_ms:
+                    raise RoundError(f"the commit of {transaction.transactional_id[:100]!r} cannot write its markers")
+                await asyncio.sleep(_POLL_S)
+        offsets_sum = 0
+        for each in self._led():
+            assert each.leader is not None
+            if each.high_watermark < each.leader.state.leader_epoch_start_offset:  # more may be committed (KIP-207)
+                raise RoundError(f"the new leader of {each} waits for its replicas")
+            offsets_sum += each.start_offset + each.high_watermark
+        return RoundResponse(offsets_sum=offsets_sum % 2**64)
+
+    async def _hold(self, hold_ms: int) -> None:
+        transactions, hold = self._transactions, self._transactions.hold
+        if any(shard.check() for shard in transactions.shards()):
+            raise RoundError("its transaction coordinator is not ready")
+        hold.begin(hold_ms)
+        while hold.passed or transactions.committing():
+            await asyncio.sleep(_POLL_S)
+            if not hold.is_held:
+                raise RoundError(f"its commits have not ended within {hold_ms} ms")
+
+    # --- the tail --------------------------------------------------------------------------------------------
+
+    async def _put_tail(self, cut: _Cut, request: RoundRequest) -> RoundResponse:
+        response = RoundResponse(offsets_sum=(sum(cut.starts.values()) + sum(cut.ends.values())) % 2**64)
+        wanted, time_slice = list[tuple[Partition, int, int]](), TimeSlice()
+        for task in request.tasks:
+            key = task.before.topic_id, task.before.partition
+            if (partition := self._partitions.by_key.get(key)) is None or key not in cut.starts or key not in cut.ends:
+                raise RoundError("it has no log for a partition that it should lead")
+            entry = response.partitions.add(
+                topic_id=key[0], partition=key[1], start_offset=cut.starts[key], end_offset=cut.ends[key]
+            )
+            if (offset := _plan(partition, task, entry, request.round)) < entry.end_offset:
+                wanted.append((partition, offset, entry.end_offset))
+            await time_slice.pause()
+        if behind := [partition for partition, offset, _ in wanted if self._is_far_behind(partition, offset)]:
+            raise RoundError(f"{behind[0]} waits for the upload of its older records")
+        tail, size_bytes = Tail(), 0
+        for partition, offset, end_offset in wanted:
+            removed_below = partition.log.state.removed_below
+            while offset < end_offset:
+                piece = _read_piece(partition, offset, end_offset, removed_below)
+                tail.pieces.append(piece)
+                offset, size_bytes = piece.end_offset, size_bytes + len(piece.records)
+                if size_bytes >= OBJECT_BYTES:  # this limits the memory
+                    await self._put(tail, request.round, response)
+                    tail, size_bytes = Tail(), 0
+                await time_slice.pause()
+        if tail.pieces:
+            await self._put(tail, request.round, response)
+        return response
+
+    def _is_far_behind(self, partition: Partition, offset: int) -> bool:
+        """Also hurries the partition's uploader, before it comes to that."""
+        log, uploader = partition.log, self._uploaders.get(partition)
+        if log.size_bytes <= BACKLOG_BYTES_MAX or offset < log.segments.base_offset:
+            return False
+        if uploader is not None and uploader.backlog_bytes > BACKLOG_BYTES_MAX:
+            uploader.is_flush_wanted = True
+        size_bytes = sum(each.size for each in log.segments.from_offset(offset)) - position_of(log, offset)
+        return size_bytes > 2 * BACKLOG_BYTES_MAX
+
+    async def _put(self, tail: Tail, number: int, response: RoundResponse) -> None:
+        key, data = tail_key(self._bucket.prefix, number, os.urandom(8)), tail.SerializeToString()
+        await put_checked(self._bucket, key, data)
+        response.tails.add(key=key, round=number, crc=crc32c(data))
+
+
+async def put_checked(bucket: Bucket, key: str, data: bytes) -> None:
+    """Reads the object back, because some servers store what was damaged on its way."""
+    await bucket.put(key, data)
+    if await bucket.get(key) != data:
+        raise BucketError(f"{key} was not stored as it was sent")
+
+
+def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, number: int) -> int:
+    """Completes `entry`, which has the start and the end. Returns the first offset that the new tail must have."""
+    log, before, end_offset = partition.log, task.before, entry.end_offset
+
+    def goes_on_at(offset: int, leader_epoch: int) -> bool:
+        """False if the log has other records below `offset` by now, or has dropped tombstones after it."""
+        return log.state.removed_below <= offset <= end_offset and partition.continues(offset, leader_epoch)
+
+    last_epoch = log.epoch_cache.epoch_for_offset(end_offset - 1)
+    entry.last_leader_epoch = -1 if last_epoch is None else last_epoch
+    has_objects = task.objects_epoch >= 0 and goes_on_at(task.objects_end, task.objects_epoch)
+    if task.is_tiered:
+        if end_offset < task.objects_end or not partition.continues_bucket:
+            raise RoundError(f"{partition} does not continue its objects")
+        entry.start_offset, offset = task.objects_start, task.objects_end
+    elif has_objects and task.objects_start <= entry.start_offset:
+        offset = max(entry.start_offset, task.objects_end)
+    else:
+        offset = entry.start_offset
+    if partition.config.remote_log_copy_disable:
+        entry.is_left_out, entry.tails_offset = True, end_offset
+        return end_offset
+    is_covered = before.first_round and before.tails_offset <= offset <= before.end_offset
+    if is_covered and goes_on_at(before.end_offset, before.last_leader_epoch):
+        entry.first_round, entry.tails_offset = before.first_round, before.tails_offset
+        return before.end_offset
+    entry.first_round, entry.tails_offset = number, offset
+    return offset
+
+
+def _read_piece(partition: Partition, offset: int, end_offset: int, removed_below: int) -> Tail.Piece:
+    """`removed_below` is the log's value when the first piece was read."""
+    log, state = partition.log, partition.log.state
+    if partition.leader is None or log.closed or log.log_end_offset < end_offset:
+        raise RoundError(f"it no longer leads {partition}")
+    # Compaction may have removed a record in favour of one that is after the cut.
+    if end_offset < state.cleaned_by <= log.log_end_offset or state.removed_below > max(removed_below, offset):
+        raise RoundError(f"{partition} was compacted during the round")
+    if offset < log.segments.base_offset:
+        raise RoundError(f"offset {offset} of {partition} is in no object, and no longer on the disk")
+    data = bytes(read_also_hidden(log, offset, end_offset, _READ_BYTES))
+    next_offset = max((header.next_offset for _, header in batches(data)), default=end_offset)
+    topic_id, number = partition.key
+    return Tail.Piece(topic_id=topic_id, partition=number, base_offset=offset, end_offset=next_offset, records=data)

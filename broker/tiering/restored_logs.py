@@ -1,0 +1,168 @@
+"""Writes the logs of a round into empty replicas, for `klamm restore`.
+
+Replicas on different machines get the same bytes, so nothing here depends on a clock or on chance.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from crc32c import crc32c
+
+from ...proto.bucket_pb2 import RemoteLogRecord
+from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
+from ...proto.records.batch import batches, filler
+from ...proto.records.transaction_marker import TransactionMarker, encode_marker
+from ...proto.rounds_pb2 import Round, RoundPartition, RoundTail, Tail
+from ...transport.cancellation import end_tasks
+from ..bucket.object_list import ObjectList, read_footer
+from ..bucket.objects import Block
+from ..bucket.store import DamagedObjectError, Store, UnreadableObjectError
+from ..coordination.batches import decode_batch, encode_batch
+from ..log.partition_log import PartitionLog
+from ..log.segments.segment import RELATIVE_OFFSET_MAX
+from ..replication.leader_replica import PartitionKey
+from ..transactions.marker_writer import TRANSACTIONS_TOPIC
+from ..transactions.metadata import PRODUCER_EPOCH_MAX, TransactionMetadata
+from ..transactions.records import transaction_record
+from ..transactions.replay import TransactionReplay
+
+T = TypeVar("T")
+
+_DOWNLOADS: Final = 8
+_FENCING_EPOCH: Final = ProducerEpoch(PRODUCER_EPOCH_MAX)
+"""No client has it, and the next one gets a new producer id."""
+
+
+class RestoredPartition:
+    """The replicas of one partition that are on this machine."""
+
+    def __init__(self, entry: RoundPartition, record: RemoteLogRecord, logs: Sequence[PartitionLog]) -> None:
+        self.entry, self.record, self.logs = entry, record, logs
+        start = record.end_offset if record.is_tiered else entry.start_offset
+        self.start_offset = Offset(entry.end_offset if entry.is_left_out and not record.is_tiered else start)
+        self.complete_below: int = self.start_offset  # compaction may have removed the last records before it
+        self.aborted_count = 0
+
+    async def begin(self, store: Store) -> None:
+        for log in self.logs if self.start_offset else ():
+            log.state.explain(self.start_offset, log.log_start_offset)
+            log.truncate_fully_and_start_at(self.start_offset)
+        if self.record.is_tiered and self.record.newest:
+            try:
+                producers = (await read_footer(store, self.record.newest[-1])).producers
+            except UnreadableObjectError:  # only retries of old producers need it, and the brokers report the damage
+                return
+            for log in self.logs:
+                log.take_producers(producers)
+
+    async def blocks(self, store: Store) -> list[Block]:
+        if self.entry.is_left_out or self.entry.tails_offset <= self.start_offset:
+            return []
+        return list((await ObjectList.load(store, self.record)).blocks_from(self.start_offset))
+
+    def append(self, base_offset: int, end_offset: int, data: bytes, now_ms: int) -> None:
+        """Appends what is new of these batches, which are all that were between the offsets."""
+        if base_offset > self.complete_below:
+            raise self._incomplete()
+        if end_offset > self.complete_below:
+            first = next((at for at, header in batches(data) if header.next_offset > self.complete_below), len(data))
+            for log in self.logs:
+                log.append_as_follower(memoryview(data)[first:], now_ms=now_ms, gaps=True)
+            self.complete_below = end_offset
+
+    def finish(self, leader_epoch: LeaderEpoch, now_ms: int) -> None:
+        """Aborts the open transactions, and fences their producers, in an epoch that no leader has had."""
+        end_offset = self.entry.end_offset
+        if self.complete_below < end_offset and not self.entry.is_left_out:
+            raise self._incomplete()
+        for log in self.logs:
+            while (offset := log.log_end_offset) < end_offset:  # these offsets must not be given out again
+                epoch = max(log.epoch_cache.latest_epoch or 0, self.entry.last_leader_epoch)
+                empty = filler(offset, min(offset + RELATIVE_OFFSET_MAX, end_offset), epoch)
+                log.append_as_follower(empty, now_ms=now_ms, gaps=True)
+            log.advance_log_start_to(self.start_offset)
+            writing = [ProducerId(each) for each in log.producer_states]
+            writing = [each for each in writing if log.open_transaction(each) is not None]
+            for producer_id in writing:
+                marker = TransactionMarker(producer_id, _FENCING_EPOCH, leader_epoch, commits=False)
+                log.append_as_leader(encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms)
+            self.aborted_count = len(writing)
+            if log.topic_partition.topic == TRANSACTIONS_TOPIC:
+                _fence_producers(log, leader_epoch, now_ms)
+
+    def _incomplete(self) -> DamagedObjectError:
+        return DamagedObjectError(f"nothing has offset {self.complete_below} of {self.logs[0].topic_partition}")
+
+
+async def write_logs(
+    store: Store, state: Round, partitions: Mapping[PartitionKey, RestoredPartition], leader_epoch: LeaderEpoch
+) -> None:
+    """:raises UnreadableObjectError: the round is not complete. :raises KafkaError: the bucket or a disk has failed."""
+
+    async def begin(partition: RestoredPartition) -> list[tuple[RestoredPartition, Block]]:
+        await partition.begin(store)
+        return [(partition, block) for block in await partition.blocks(store)]
+
+    async def get_block(partition: RestoredPartition, block: Block) -> tuple[RestoredPartition, Block, bytes]:
+        block.check(data := await store.get(block.key, block.position, block.position + block.size_bytes))
+        return partition, block, data[: block.records_bytes]
+
+    async def get_tail(tail: RoundTail) -> tuple[int, Tail]:
+        if crc32c(data := await store.get(tail.key)) != tail.crc:
+            raise DamagedObjectError(f"{tail.key} fails its checksum")
+        return tail.round, Tail.FromString(data)
+
+    blocks = [
+        block async for found in _in_order(partial(begin, each) for each in partitions.values()) for block in found
+    ]
+    async with aclosing(_in_order(partial(get_block, *each) for each in blocks)) as downloads:
+        async for partition, block, data in downloads:
+            partition.append(block.base_offset, block.end_offset, data, state.time_ms)
+    async with aclosing(_in_order(partial(get_tail, each) for each in state.tails)) as tails:
+        async for number, tail in tails:
+            for piece in tail.pieces:
+                wanted = partitions.get((piece.topic_id, piece.partition))
+                if wanted is not None and 0 < wanted.entry.first_round <= number:
+                    wanted.append(piece.base_offset, piece.end_offset, piece.records, state.time_ms)
+    for partition in partitions.values():
+        partition.finish(leader_epoch, state.time_ms)
+
+
+async def _in_order(calls: Iterable[Callable[[], Coroutine[Any, Any, T]]]) -> AsyncGenerator[T, None]:
+    """Runs a few of the calls at a time, and yields their results."""
+    running: deque[asyncio.Task[T]] = deque()
+    try:
+        for call in calls:
+            running.append(asyncio.create_task(call()))
+            if len(running) >= _DOWNLOADS:
+                yield await running.popleft()
+        while running:
+            yield await running.popleft()
+    finally:
+        await end_tasks(*running)
+
+
+def _fence_producers(log: PartitionLog, leader_epoch: LeaderEpoch, now_ms: int) -> None:
+    """Leaves each transactional id without a transaction and without a producer.
+
+    A coordinator must not repeat the markers of a decided transaction: they could commit a part of the next one.
+    """
+    replay, offset = TransactionReplay(str(log.topic_partition)), log.log_start_offset
+    while data := log.read(offset, max_bytes=1 << 20, end_offset=log.log_end_offset):
+        for position, header in batches(data):
+            batch = data[position : position + header.size_bytes]
+            for records in decode_batch(batch, header, offset) if header.record_count else ():
+                for record in records if isinstance(records, list) else ():
+                    replay.replay(record)
+            offset = Offset(header.next_offset)
+    deque(replay.finish(), maxlen=0)
+    for transactional_id, old in replay.found.items():
+        new = TransactionMetadata(old.current.producer_id, _FENCING_EPOCH, old.timeout_ms, updated_ms=now_ms)
+        fenced = bytearray(encode_batch([transaction_record(transactional_id, new)], now_ms))
+        log.append_as_leader(fenced, leader_epoch=leader_epoch, now_ms=now_ms)

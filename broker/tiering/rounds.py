@@ -1,0 +1,304 @@
+"""Makes *rounds*: consistent states of the whole cluster in its bucket, from which `klamm restore` brings it back.
+
+The active broker with the lowest id makes them. For each, it
+
+    1. takes its metadata, and has all leaders take one cut of their partitions (`cuts.py`)
+    2. claims the round's number from the controllers, which succeeds only if nobody has claimed one since step 1
+    3. checks that no partition has got another leader, so that every end came from the real one
+    4. has the leaders put their tails, and then puts the round
+
+A round continues the tails of the one before, if this broker has made both and nobody has claimed a number between
+them. Otherwise, and once an hour, it is *full*: its tails have all that the partitions' objects lack. So a round needs
+nothing older that its predecessors have given up, and a broker that was paused or deposed may still delete by its last
+one (`sweep.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from ...cluster.image import MetadataImage
+from ...cluster.process.time_slice import TimeSlice
+from ...proto.command_pb2 import ClaimRoundCommand, Command
+from ...proto.errors import ErrorCode, KafkaError
+from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
+from ...proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
+from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundResponse
+from ...transport.cancellation import end_tasks
+from ..bucket.bucket import Bucket
+from ..bucket.config import BucketConfig
+from ..bucket.round_objects import RoundName, encode
+from ..membership.metadata_follower import MetadataFollower
+from ..peers.links import Links, ask
+from ..replication.partitions import Partitions
+from ..replication.problems import ProblemKind
+from ..replication.streams.command_sender import Submit
+from .cuts import WAIT_MS, Cuts, RoundError, put_checked
+
+logger = logging.getLogger(__name__)
+
+HOLD_MS: Final = 200
+"""How long commits wait for a cut at most. After each cut that has failed it doubles, up to `_HOLD_MS_MAX`."""
+BEHIND_MS: Final = 30_000
+"""A round that is this late is a fault."""
+FULL_EVERY_MS: Final = 3_600_000
+_HOLD_MS_MAX: Final = 1_000
+_RETRY_MS: Final = 250
+_RETRY_MS_MAX: Final = 4_000
+_PUT_MS_MAX: Final = 300_000
+
+
+class LastRound(NamedTuple):
+    """A round that this broker has put and read back."""
+
+    name: RoundName
+    image: MetadataImage
+    state: Round  # without its metadata
+    full_ms: int  # the time of the full round that it continues, or its own
+    offsets_sum: int
+
+
+class Rounds:
+    """One per broker that has a bucket. Call `run` in the background, and `report` every now and then."""
+
+    def __init__(
+        self,
+        bucket: Bucket,
+        config: BucketConfig,
+        *,
+        cuts: Cuts,
+        links: Links,
+        partitions: Partitions,
+        metadata: MetadataFollower,
+        broker_epoch: Callable[[], BrokerEpoch],
+        submit: Submit,
+    ) -> None:
+        self._bucket = bucket
+        self._config = config
+        self._cuts = cuts
+        self._links = links
+        self._partitions = partitions
+        self._clock = partitions.clock
+        self._metadata = metadata
+        self._broker_epoch = broker_epoch
+        self._submit = submit
+        self._lock = asyncio.Lock()
+        self._claimed = -1  # the last number, if nobody else has claimed one since `last`
+        self._hold_ms = HOLD_MS
+        self._current_since_ms = self._clock.monotonic_ms()  # or since when this broker makes the rounds
+        self._error = ""
+        self.last: LastRound | None = None
+        self.current_ms: int | None = None
+        """Wall time at which the bucket was last found to have everything: that of a round, or later while the cluster
+        is idle. None unless this broker makes the rounds."""
+
+    @property
+    def is_in_charge(self) -> bool:
+        return _maker(self._metadata.image) == self._partitions.broker_id
+
+    async def run(self) -> None:
+        retry_ms = _RETRY_MS
+        while True:
+            began_ms, pause_ms = self._clock.monotonic_ms(), _RETRY_MS
+            if self.is_in_charge:
+                try:
+                    await self._make_if_due()
+                    retry_ms = _RETRY_MS
+                    pause_ms = began_ms + self._config.backup_interval_ms - self._clock.monotonic_ms()
+                except KafkaError:
+                    pause_ms, retry_ms = retry_ms, min(2 * retry_ms, _RETRY_MS_MAX)
+            await asyncio.sleep(pause_ms / 1000)
+
+    async def close(self) -> None:
+        await self._links.close()
+
+    async def back_up(self, timeout_ms: int) -> None:
+        """Returns once a round has all that was committed before the call. Any broker may call it.
+
+        :raises KafkaError: this attempt has failed, for example because a leader has changed.
+        """
+        if (maker := _maker(self._metadata.image)) is None:
+            raise RoundError("no broker is active")
+        request = RoundRequest(step=RoundRequest.BACK_UP, round=self._metadata.image.end_offset)
+        await self._ask(maker, request, timeout_ms)
+
+    async def handle(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
+        if request.round.step != RoundRequest.BACK_UP:
+            return ForwardedResponse(round=await self._cuts.take_step(request.round))
+        if not await self._metadata.wait_for(request.round.round, WAIT_MS):
+            raise RoundError("its metadata are behind")
+        await self._make_if_due()
+        return ForwardedResponse()
+
+    def report(self) -> None:
+        now_ms, problems = self._clock.monotonic_ms(), self._partitions.problems
+        if not self.is_in_charge:
+            self._current_since_ms, self.current_ms = now_ms, None
+        if now_ms - self._current_since_ms < self._config.backup_interval_ms + BEHIND_MS:
+            problems.clear("", NONE_ID, ProblemKind.BACKUP_BEHIND)
+            return
+        reason = self._error[:250] or "the bucket is slow"
+        message = f"The cluster is not being backed up ({reason}). A restore would lose all that was written since."
+        problems.report("", NONE_ID, ProblemKind.BACKUP_BEHIND, message)
+
+    # --- one round -------------------------------------------------------------------------------------------
+
+    async def _make_if_due(self) -> None:
+        async with self._lock:
+            began_ms = self._clock.monotonic_ms()
+            try:
+                self.current_ms = await self._make(self._metadata.image)
+            except KafkaError as error:
+                if not self._error:
+                    logger.info("round_failed error=%s", error)
+                self._error = str(error)
+                raise
+            self._current_since_ms, self._error = began_ms, ""
+
+    async def _make(self, image: MetadataImage) -> int:
+        """Returns the wall time up to which the bucket has everything."""
+        leaders, now_ms = _leaders(image), self._clock.wall_ms()
+        last = self.last if image.round_number == self._claimed else None
+        is_full = last is None or not 0 <= now_ms - last.full_ms < min(FULL_EVERY_MS, self._config.backup_retention_ms)
+        hold_ms = int(self._hold_ms * self._partitions.timeout_factor)
+        request = RoundRequest(cut_id=int.from_bytes(os.urandom(8)), round=image.end_offset, hold_ms=hold_ms)
+        prepared = await self._ask_all(leaders, request, RoundRequest.PREPARE)
+        # An idle cluster ends with a full round, because only those are kept.
+        is_unchanged = last is not None and last.offsets_sum == _sum(prepared) and _is_same(last.image, image)
+        if last is not None and is_unchanged and (last.name.is_full or not is_full):
+            return now_ms
+        now_ms = await self._cut(leaders, request)
+        await self._claim(image)
+        if _epochs(self._metadata.image) != _epochs(image):
+            raise RoundError("partitions or their leaders have changed during the round")
+        before = Round() if last is None or is_full else last.state
+        responses = await self._put_tails(image, before, request.cut_id)
+        state = Round(number=image.end_offset, time_ms=now_ms, tails=before.tails)
+        for response in responses:
+            state.partitions.extend(response.partitions)
+            state.tails.extend(response.tails)
+        name = RoundName(self._bucket.prefix[:-1], state.number, now_ms, is_full)
+        await self._put(name, state, image)
+        self.last = LastRound(name, image, state, now_ms if last is None or is_full else last.full_ms, _sum(responses))
+        return now_ms
+
+    async def _cut(self, leaders: Iterable[BrokerId], request: RoundRequest) -> int:
+        """Returns its wall time."""
+        self._hold_ms = min(2 * self._hold_ms, _HOLD_MS_MAX)
+        await self._ask_all(leaders, request, RoundRequest.HOLD)
+        now_ms = self._clock.wall_ms()
+        await self._ask_all(leaders, request, RoundRequest.TAKE_STARTS)
+        await self._ask_all(leaders, request, RoundRequest.TAKE_ENDS)
+        await self._ask_all(leaders, request, RoundRequest.RELEASE)
+        self._hold_ms = HOLD_MS
+        return now_ms
+
+    async def _claim(self, image: MetadataImage) -> None:
+        """Returns once this broker's metadata are newer than the cut."""
+        claim = ClaimRoundCommand(
+            broker_id=self._partitions.broker_id,
+            broker_epoch=self._broker_epoch(),
+            replaces=image.round_number,
+            number=image.end_offset,
+        )
+        response = await self._submit(Command(claim_round=claim))
+        if response.error_code:
+            raise RoundError(f"the controllers have answered {ErrorCode.of(response.error_code).name}")
+        if image.round_number != self._claimed:
+            self.last = None
+        self._claimed = image.end_offset
+        if not await self._metadata.wait_for(response.metadata_end_offset, self._step_ms):
+            raise RoundError("the metadata are behind")
+
+    async def _put_tails(self, image: MetadataImage, before: Round, cut_id: int) -> list[RoundResponse]:
+        entries = {(each.topic_id, each.partition): each for each in before.partitions}
+        requests = {
+            each: RoundRequest(step=RoundRequest.PUT_TAIL, cut_id=cut_id, round=image.end_offset)
+            for each in _leaders(image)
+        }
+        time_slice = TimeSlice()
+        for _, partition in image.partitions():
+            assert partition.leader is not None
+            key, record = (
+                (partition.topic_id.bytes, partition.partition),
+                image.remote_log(partition.topic_id_partition),
+            )
+            requests[partition.leader].tasks.add(
+                before=entries.get(key) or RoundPartition(topic_id=key[0], partition=key[1]),
+                objects_start=record.start_offset,
+                objects_end=record.end_offset,
+                objects_epoch=record.newest[-1].blocks[-1].leader_epoch if record.newest else -1,
+                is_tiered=record.is_tiered,
+            )
+            await time_slice.pause()
+        return await self._ask_each(requests, _PUT_MS_MAX)
+
+    async def _put(self, name: RoundName, state: Round, image: MetadataImage) -> None:
+        whole, time_slice = Round(), TimeSlice()
+        whole.CopyFrom(state)
+        for record in image.to_records():
+            whole.records.append(record)
+            await time_slice.pause()
+        await put_checked(self._bucket, name.key, await asyncio.to_thread(encode, whole))
+
+    # --- the other brokers -----------------------------------------------------------------------------------
+
+    @property
+    def _step_ms(self) -> int:
+        return int(3 * WAIT_MS * self._partitions.timeout_factor)
+
+    async def _ask_all(
+        self, brokers: Iterable[BrokerId], request: RoundRequest, step: RoundRequest.Step.ValueType
+    ) -> list[RoundResponse]:
+        request.step = step
+        return await self._ask_each(dict.fromkeys(brokers, request), self._step_ms)
+
+    async def _ask_each(self, requests: Mapping[BrokerId, RoundRequest], timeout_ms: int) -> list[RoundResponse]:
+        """A broker that is paused is not waited for once it is fenced: other brokers lead its partitions then."""
+        tasks = [asyncio.create_task(self._ask(*each, timeout_ms)) for each in requests.items()]
+        try:
+            while tasks and (await asyncio.wait(tasks, timeout=1))[1]:
+                for broker_id in requests:
+                    if (broker := self._metadata.image.brokers.get(broker_id)) is None or broker.fenced:
+                        raise RoundError(f"broker {broker_id} was fenced")
+            return [task.result() for task in tasks]
+        finally:
+            await end_tasks(*tasks)
+
+    async def _ask(self, broker_id: BrokerId, request: RoundRequest, timeout_ms: int) -> RoundResponse:
+        try:
+            return (await ask(self._links.to(broker_id), ForwardedRequest(round=request), timeout_ms)).round
+        except KafkaError as error:
+            raise RoundError(f"broker {broker_id}: {error}") from error
+
+
+def _maker(image: MetadataImage) -> BrokerId | None:
+    return min(filter(image.is_active, image.brokers), default=None)
+
+
+def _leaders(image: MetadataImage) -> list[BrokerId]:
+    """:raises RoundError: a partition has none. Its older end would tear the transactions that it has had since."""
+    leaders = set()
+    for topic, partition in image.partitions():
+        if partition.leader is None:
+            raise RoundError(f"{topic.name}-{partition.partition} has no leader")
+        leaders.add(partition.leader)
+    return sorted(leaders)
+
+
+def _epochs(image: MetadataImage) -> list[tuple[object, int]]:
+    return [(each.topic_id, each.leader_epoch) for _, each in image.partitions()]
+
+
+def _is_same(one: MetadataImage, other: MetadataImage) -> bool:
+    """True if only rounds were claimed between them."""
+    return replace(one, end_offset=other.end_offset, round_number=other.round_number) == other
+
+
+def _sum(responses: Iterable[RoundResponse]) -> int:
+    return sum(each.offsets_sum for each in responses)

@@ -1,0 +1,35 @@
+"""Delays commits for a moment, so that a backup can take the ends of all logs between two of them (rule B14)."""
+
+from __future__ import annotations
+
+import asyncio
+
+
+class CommitHold:
+    """One per broker. Aborts are not held, because a restore aborts every open transaction anyway."""
+
+    def __init__(self) -> None:
+        self.passed = 0  # requests to commit that were let through, and have no answer yet
+        self._timer: asyncio.TimerHandle | None = None
+        self._ended = asyncio.Event()
+
+    @property
+    def is_held(self) -> bool:
+        return self._timer is not None
+
+    def begin(self, duration_ms: int) -> None:
+        """The hold ends by itself after this time, in case the broker that has asked for it dies."""
+        self.end()
+        self._ended.clear()
+        self._timer = asyncio.get_running_loop().call_later(duration_ms / 1000, self.end)
+
+    def end(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+            self._ended.set()
+
+    async def wait(self) -> None:
+        """Returns at once unless commits are held."""
+        while self.is_held:
+            await self._ended.wait()

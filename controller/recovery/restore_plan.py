@@ -1,0 +1,96 @@
+"""Plans the metadata of a cluster that is restored from its bucket. Pure, so every machine computes the same.
+
+It gives the round's topics to the new brokers, and then does what `klamm recover` does, as if it had found these
+metadata and a log of each replica in their folders.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from uuid import NAMESPACE_OID, UUID, uuid5
+
+from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
+from ...cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_FILE
+from ...cluster.security.scram_credential import ScramCredential
+from ...proto.identifiers import BrokerEpoch, BrokerId
+from ...proto.metadata_pb2 import MetadataPosition
+from ...proto.recovery_pb2 import BrokerSurvey, Survey
+from ..decisions.placement import ReplicaPlacer
+from .plan import RecoveryPlan, plan_recovery
+
+
+def plan_restore(
+    old: MetadataImage,
+    cluster_id: str,
+    racks: Mapping[int, str],
+    users: Sequence[ScramCredential] = (),
+    secret: bytes = b"",
+) -> RecoveryPlan:
+    """`racks` has every new broker. For `users` and `secret`, see `plan_recovery`."""
+    brokers = {
+        BrokerId(each): BrokerRegistration(BrokerId(each), b"", BrokerEpoch(0), {}, racks[each], False, False, b"")
+        for each in sorted(racks)
+    }
+    placer = ReplicaPlacer(replace(MetadataImage.empty(), brokers=brokers), seed=0)
+    image = replace(
+        old,
+        cluster_id=cluster_id,
+        brokers={},
+        topics={name: _placed(topic, placer, racks) for name, topic in old.topics.items()},
+        # The settings of single brokers, such as the paths of their certificates, were meant for other machines.
+        configs={
+            (kind, name): entries
+            for (kind, name), entries in old.configs.items()
+            if kind not in (CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_FILE) or name == CLUSTER_RESOURCE_NAME
+        },
+        # The other topics are copied again, so that the new cluster does not depend on the old one's objects for them.
+        remote_logs={key: record for key, record in old.remote_logs.items() if record.is_tiered},
+    )
+    position = MetadataPosition(cluster_id=cluster_id, end_offset=old.end_offset, controller_epoch=old.controller_epoch)
+    surveys = {
+        each: BrokerSurvey(
+            broker_id=each, cluster_id=cluster_id, log_dir_id=log_dir_id(cluster_id, each).bytes, position=position
+        )
+        for each in brokers
+    }
+    for topic, partition in image.partitions():
+        for replica in partition.replicas:
+            surveys[replica].logs.add(
+                topic=topic.name,
+                topic_id=topic.topic_id.bytes,
+                partition=partition.partition,
+                first_leader_epoch=-1,
+                last_leader_epoch=-1,
+                last_producer_id=-1,
+            )
+    copy = surveys[min(surveys)].copy
+    copy.position.CopyFrom(position)
+    copy.records.extend(image.to_records())
+    return plan_recovery(Survey(brokers=surveys.values()), users=users, secret=secret)
+
+
+def log_dir_id(cluster_id: str, broker_id: int, index: int = 0) -> UUID:
+    """Returns the id of one of a restored broker's log directories. The controllers know that of the first."""
+    return uuid5(NAMESPACE_OID, f"{cluster_id}/{broker_id}/{index}")
+
+
+def _placed(topic: TopicImage, placer: ReplicaPlacer, racks: Mapping[int, str]) -> TopicImage:
+    """A topic stays where it was if all its brokers are back."""
+    replicas = [each.target_replicas or each.replicas for each in topic.partitions]
+    if not all(broker_id in racks for each in replicas for broker_id in each):
+        replicas = placer.place(len(replicas), min(max(map(len, replicas)), placer.broker_count))
+    partitions = (
+        PartitionImage(
+            old.topic_id,
+            old.partition,
+            new,
+            new,
+            None,
+            old.leader_epoch,
+            old.partition_epoch,
+            first_leader_epoch=old.first_leader_epoch,
+        )
+        for old, new in zip(topic.partitions, replicas, strict=True)
+    )
+    return replace(topic, partitions=tuple(partitions))

@@ -1,0 +1,272 @@
+"""Fills the empty folders of the nodes on this machine from a round in the bucket (rules B13 and B14).
+
+It can be interrupted at any point, and run again:
+
+    1. each broker's folders get a file that keeps it from starting, and that lets the next restore empty them
+    2. the logs are written. If an object is missing or damaged, this begins again with the round before
+    3. the plan is put into the bucket, below the new cluster's prefix, where other machines find it
+    4. the controllers get the metadata, as in `klamm recover`
+    5. the files of step 1 are removed
+
+It changes nothing below the old cluster's prefix.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from ...broker.bucket.bucket import Bucket
+from ...broker.bucket.round_objects import (
+    OWNS,
+    RESTORED_FROM,
+    ROUNDS,
+    RoundName,
+    decode,
+    encode,
+    image_of,
+    named_clusters,
+    round_names,
+)
+from ...broker.bucket.store import Store, UnreadableObjectError
+from ...broker.config import BrokerConfig
+from ...broker.log.disks.claims import FolderClaims
+from ...broker.log.disks.log_dirs import LogDirs
+from ...broker.log.disks.opening import open_log_dirs
+from ...broker.log.folder.claim import RESTORING
+from ...broker.log.folder.config import LogManagerConfig
+from ...broker.log.folder.meta_properties import MetaProperties, write_meta_properties
+from ...broker.log.folder.names import is_partition_folder
+from ...broker.log.log_config import LogConfig
+from ...broker.tiering.cuts import put_checked
+from ...broker.tiering.restored_logs import RestoredPartition, write_logs
+from ...cluster.image import MetadataImage
+from ...cluster.process.file_system import FileSystem, write_file_atomically
+from ...cluster.process.folder_owner import LOCK
+from ...cluster.process.system_clock import SystemClock
+from ...cluster.security.scram_credential import ScramCredential
+from ...controller.active_controller import new_cluster_id
+from ...controller.config import ControllerConfig
+from ...controller.decisions.security import SECRET_BYTES
+from ...controller.raft.durable_files import DurableFiles
+from ...controller.raft.quorum_folder import RECOVERED
+from ...controller.raft.voters import Voter
+from ...controller.recovery.folders import survey_controller, write_recovered
+from ...controller.recovery.plan import RecoveryError, RecoveryPlan
+from ...controller.recovery.restore_plan import log_dir_id, plan_restore
+from ...proto.errors import KafkaStorageError
+from ...proto.identifiers import LeaderEpoch, TopicId
+from ...proto.rounds_pb2 import RestorePlan, Round
+from .survey import controller_folder
+
+
+class Restored(NamedTuple):
+    """What a restore has done on this machine."""
+
+    plan: RestorePlan
+    image: MetadataImage  # of the new cluster
+    aborted_count: int  # transactions, counted in each of their partitions
+
+
+@dataclass(frozen=True)
+class Machine:
+    """The stopped nodes of one machine, with their disks."""
+
+    store: Store
+    brokers: Sequence[tuple[BrokerConfig, FileSystem]]
+    controllers: Sequence[tuple[ControllerConfig, DurableFiles]]
+    is_for_tests: bool = False
+    users: Sequence[ScramCredential] = ()  # they get these passwords; only if all controllers are on this machine
+
+    async def restore(
+        self,
+        cluster_id: str | None = None,
+        *,
+        at_ms: int | None = None,
+        racks: Mapping[int, str] | None = None,
+        on_skipped: Callable[[RoundName, Exception], None] = lambda *_: None,
+    ) -> Restored:
+        """Restores the newest complete round up to `at_ms`. `racks` has the brokers of other machines, by id.
+
+        :raises RecoveryError: there is none, or a folder has data. :raises KafkaError: the bucket or a disk has failed.
+        """
+        racks = {**(racks or {}), **{config.node_id: config.rack or "" for config, _ in self.brokers}}
+        if not racks:
+            raise RecoveryError("name the brokers of the new cluster, with --config or with --broker")
+        self._require_empty()
+        cluster_id, tried = cluster_id or await _only_cluster(self.store), set[RoundName]()
+        while True:  # a cluster that still runs makes new rounds and deletes old ones
+            names = round_names(await list_keys(self.store, f"{cluster_id}/{ROUNDS}"))
+            usable = [each for each in names if each not in tried and (at_ms is None or each.time_ms <= at_ms)]
+            if not usable:
+                wanted = "complete round" + ("" if at_ms is None else f" from {shown_time(at_ms)} or before")
+                raise RecoveryError(f"the bucket has no {wanted} of the cluster {cluster_id}; see --list")
+            tried.add(name := usable[-1])
+            try:
+                state = decode(Round, name.key, await self.store.get(name.key))
+                plan = RestorePlan(round=state, cluster_id=new_cluster_id(), old_cluster_id=cluster_id, racks=racks)
+                return await self._carry_out(plan, is_first=True)
+            except UnreadableObjectError as error:
+                on_skipped(name, error)
+
+    async def join(self, cluster_id: str) -> Restored:
+        """Restores further nodes of the new cluster with this id. It raises the errors of `restore`."""
+        keys = await list_keys(self.store, f"{cluster_id}/{ROUNDS}")
+        key = f"{cluster_id}/{RESTORED_FROM}{_origin(keys, cluster_id)}"
+        if round_names(keys):
+            raise RecoveryError(f"the cluster {cluster_id} has already run; add an empty node to it in the usual way")
+        plan = decode(RestorePlan, key, await self.store.get(key))
+        if others := [config.node_id for config, _ in self.brokers if config.node_id not in plan.racks]:
+            raise RecoveryError(f"the first restore was not told of broker {others[0]}; start that one empty")
+        if any(len(config.voters) < 2 for config, _ in self.controllers):  # it might form a quorum of its own
+            raise RecoveryError("without others in controller.quorum.voters, a controller belongs in the first restore")
+        self._require_empty()
+        return await self._carry_out(plan, is_first=False)
+
+    def _require_empty(self) -> None:
+        used = []
+        for broker, files in self.brokers:
+            for folder in map(str, broker.log_dirs):
+                if files.status(f"{folder}/{RESTORING}") is None:
+                    claims = FolderClaims(files, [folder], broker.node_id)
+                    claims.release()
+                    used += [] if claims.claims[folder].is_new else [folder]
+        for controller, disk in self.controllers:
+            survey = survey_controller(own := controller_folder(controller, disk))
+            if (survey.state or survey.damage) and RECOVERED not in disk.names(own.path):
+                used.append(str(own.path))
+        if used:
+            raise RecoveryError(
+                f"nothing was changed, because these folders have data: {', '.join(used)}. A restore needs empty ones. "
+                "If only the controllers are lost, use `klamm recover`"
+            )
+
+    async def _carry_out(self, plan: RestorePlan, *, is_first: bool) -> Restored:
+        old, secret = image_of(plan.round), secrets.token_bytes(SECRET_BYTES)
+        recovery = plan_restore(old, plan.cluster_id, plan.racks, self.users, secret)
+        async with AsyncExitStack() as stack:
+            disks: dict[int, LogDirs] = {}
+            for config, files in self.brokers:
+                disks[config.node_id] = self._open(config, files, plan.cluster_id)
+                stack.push_async_callback(disks[config.node_id].shutdown, clean=False)
+            aborted_count = await self._write_logs(plan.round, old, recovery.state.image, disks)
+            stack.pop_all()
+            if not all([await each.shutdown() for each in disks.values()]):
+                raise KafkaStorageError("the logs could not be written to the disk; is it full?")
+        if is_first:
+            key = f"{plan.cluster_id}/{RESTORED_FROM}{plan.old_cluster_id}"
+            await put_checked(Bucket(self.store, plan.cluster_id), key, encode(plan))
+        self._write_controllers(recovery)
+        for config, files in self.brokers:
+            for folder in config.log_dirs:
+                files.remove(f"{folder}/{RESTORING}")
+                files.sync_folder(str(folder))
+        return Restored(plan, recovery.state.image, aborted_count)
+
+    def _open(self, config: BrokerConfig, files: FileSystem, cluster_id: str) -> LogDirs:
+        folders, first_id = list(map(str, config.log_dirs)), log_dir_id(cluster_id, config.node_id)
+        for index, folder in enumerate(folders):
+            files.make_folder(folder)
+            lock = files.lock(f"{folder}/{LOCK}")
+            try:
+                _empty_if_begun(files, folder)
+                write_file_atomically(files, f"{folder}/{RESTORING}", b"")
+                files.sync_folder(folder)
+                own_id, shared_id = log_dir_id(cluster_id, config.node_id, index), first_id if index else None
+                properties = MetaProperties(config.node_id, own_id, cluster_id, self.is_for_tests, shared_id)
+                write_meta_properties(files, folder, properties.encode().encode())
+            finally:
+                files.close(lock)
+        claims = FolderClaims(files, folders, config.node_id)
+        log_dirs = open_log_dirs(
+            claims, files, node_id=config.node_id, clock=SystemClock(), config=LogManagerConfig(), positions={}
+        )
+        log_dirs.set_cluster_id(cluster_id)
+        return log_dirs
+
+    async def _write_logs(
+        self, state: Round, old: MetadataImage, new: MetadataImage, disks: Mapping[int, LogDirs]
+    ) -> int:
+        partitions, defaults = {}, {config.node_id: config.topic_defaults for config, _ in self.brokers}
+        for entry in state.partitions:
+            topic = new.topics[new.topic_names[TopicId(bytes=entry.topic_id)]]
+            partition, logs = topic.partitions[entry.partition], []
+            for replica in (each for each in partition.replicas if each in disks):
+                config = LogConfig.from_topic_config(new.topic_config(topic.name, defaults[replica]))
+                logs.append(disks[replica].create(topic.name, topic.topic_id, entry.partition, config))
+            if logs:
+                record = old.remote_log(partition.topic_id_partition)
+                partitions[entry.topic_id, entry.partition] = RestoredPartition(entry, record, logs)
+        if partitions:
+            await write_logs(self.store, state, partitions, LeaderEpoch(new.first_leader_epoch - 1))
+        for manager in (manager for each in disks.values() for manager in each.managers):
+            manager.logs.noted_high_watermarks.update(
+                {log.topic_partition: log.log_end_offset for log in manager.logs.values()}
+            )
+        return sum(each.aborted_count for each in partitions.values())
+
+    def _write_controllers(self, recovery: RecoveryPlan) -> None:
+        folders = [controller_folder(*each) for each in self.controllers]
+        voters = {
+            node_id: Voter(node_id, b"", *address)
+            for config, _ in self.controllers
+            for node_id, address in config.voters.items()
+            if config.node_id in config.voters
+        }
+        voters |= {each.voter.node_id: each.voter for each in folders}
+        if folders:
+            write_recovered(recovery, folders, secrets.token_hex(8), voters.values())
+
+
+async def take_over(store: Store, cluster_id: str) -> None:
+    """Lets a restored cluster delete what it does not need of the old one, and of those that the old one owned."""
+    old_id = _origin(await list_keys(store, f"{cluster_id}/{ROUNDS}"), cluster_id)
+    for each in (*named_clusters(await list_keys(store, f"{old_id}/{ROUNDS}"), old_id, OWNS), old_id):
+        await Bucket(store, cluster_id).put(f"{cluster_id}/{OWNS}{each}", b"")
+
+
+async def list_keys(store: Store, prefix: str) -> list[str]:
+    """Returns the keys of rounds and of the objects beside them."""
+    return [key async for key, _ in store.list(prefix) if f"/{ROUNDS}" in key]
+
+
+def shown_time(time_ms: int) -> str:
+    """It is rounded up, so that --at finds the round that it was shown for."""
+    return datetime.fromtimestamp(-(-time_ms // 1000), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+async def _only_cluster(store: Store) -> str:
+    keys = await list_keys(store, "")
+    newest = {each.cluster_id: each for each in round_names(keys)}
+    if not newest:
+        raise RecoveryError("the bucket has no round of any cluster; check its URL, with the prefix")
+    if len(newest) > 1:
+        lines = [
+            f"\n  {cluster_id}  up to {shown_time(name.time_ms)}"
+            + "".join(f", restored from {old}" for old in named_clusters(keys, cluster_id, RESTORED_FROM))
+            for cluster_id, name in newest.items()
+        ]
+        raise RecoveryError(f"the bucket has several clusters; choose one with --cluster:{''.join(lines)}")
+    return next(iter(newest))
+
+
+def _origin(keys: Sequence[str], cluster_id: str) -> str:
+    if not (found := named_clusters(keys, cluster_id, RESTORED_FROM)):
+        raise RecoveryError(
+            f"the bucket has no restored cluster {cluster_id}; give the id that the restore has printed"
+        )
+    return found[0]
+
+
+def _empty_if_begun(files: FileSystem, folder: str) -> None:
+    """Removes what an earlier restore has written. A controller or the file system may have a folder in there, too."""
+    if files.status(f"{folder}/{RESTORING}") is not None:
+        for name in files.list_folder(folder):
+            if is_partition_folder(name):
+                files.remove_tree(f"{folder}/{name}")
+            elif name not in (RESTORING, LOCK) and not files.is_folder(f"{folder}/{name}"):
+                files.remove(f"{folder}/{name}")

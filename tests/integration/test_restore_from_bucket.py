@@ -1,0 +1,99 @@
+"""`klamm restore URL` with real processes and a bucket in a folder (rules B13 and B14)."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer
+from klamm.deploy.local import LocalCluster
+from klamm.deploy.machine.standing_cluster import StandingCluster
+from klamm.proto.errors import ProducerFencedError
+from klamm.proto.identifiers import TopicPartition
+
+ORDERS = TopicPartition("orders", 0)
+
+
+def _klamm(*arguments: object, code: int = 0) -> str:
+    command = [sys.executable, "-c", "from klamm.cli.app import main; main()", *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def _values(servers: str, count: int) -> list[tuple[int, bytes]]:
+    with Consumer(bootstrap_servers=servers, isolation_level="read_committed", consumer_timeout_ms=60_000) as consumer:
+        consumer.assign([ORDERS])
+        consumer.seek(ORDERS, 0)
+        return [(record.offset, record.value) for _, record in zip(range(count), consumer, strict=False)]
+
+
+def _write(servers: str, value: bytes) -> None:
+    with Producer(bootstrap_servers=servers) as producer:
+        producer.send("orders", value).get(timeout=60)
+
+
+def test_rule_b14_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> None:
+    settings = {"transaction.state.log.num.partitions": 1, "offsets.topic.num.partitions": 1}
+    with LocalCluster(brokers=1, controllers=1, combined=True, bucket=True, settings=settings, spare=False) as cluster:
+        servers = cluster.bootstrap_servers
+        with Admin(bootstrap_servers=servers) as admin:
+            admin.create_topics([NewTopic("orders", 1, 1)])
+        with Producer(bootstrap_servers=servers, transactional_id="shop") as producer:
+            producer.init_transactions()
+            producer.begin_transaction()
+            producer.send("orders", b"committed")
+            producer.send_offsets_to_transaction({ORDERS: 1}, "billing")
+            producer.commit_transaction()
+            producer.begin_transaction()
+            producer.send("orders", b"open").get(timeout=60)
+            cluster.stop()
+            assert "Restored the cluster" in cluster.restore_from_bucket()
+            with pytest.raises(ProducerFencedError):
+                producer.commit_transaction()
+        _write(servers, b"new")
+        assert _values(servers, 2) == [(0, b"committed"), (4, b"new")]
+        with Admin(bootstrap_servers=servers) as admin:
+            assert admin.list_consumer_group_offsets("billing")[ORDERS].offset == 1
+
+
+@pytest.mark.full
+def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_cluster(tmp_path: Path) -> None:
+    url, folder = (tmp_path / "bucket").as_uri(), tmp_path / "rehearsal"
+    with LocalCluster(brokers=2, controllers=3, combined=True, bucket=url, spare=False) as cluster:
+        with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+            admin.create_topics([NewTopic("orders", 1, 2)])
+            admin.ensure_queue("workers", topics=["orders"])
+        for value in (b"done", b"waits"):
+            _write(cluster.bootstrap_servers, value)
+        with ShareConsumer("orders", group_id="workers", bootstrap_servers=cluster.bootstrap_servers) as worker:
+            job = worker.poll(60_000)
+            assert job is not None
+            with job:
+                assert job.record.value == b"done"
+        cluster.stop()
+
+        first, *others = dict.fromkeys(spec.config_path for spec in cluster.layout.nodes)
+        assert "have data" in _klamm("restore", url, "--config", first, code=1)
+        assert "no complete round" in _klamm("restore", url, "--folder", folder, "--at", "2001-01-01", code=1)
+        assert "klamm up" in _klamm("restore", url, "--folder", folder, "--brokers", 1)
+        for spec in cluster.layout.nodes:
+            shutil.rmtree(spec.data_folder)
+        (join,) = re.findall(r"--join=\S+", _klamm("restore", url, "--config", first, "--broker", 2))
+        for config in others:
+            _klamm("restore", url, "--config", config, join)
+        cluster.start()
+        cluster.wait_until(lambda: cluster.describe().healthy)
+        with ShareConsumer("orders", group_id="workers", bootstrap_servers=cluster.bootstrap_servers) as worker:
+            job = worker.poll(60_000)
+            assert job is not None and job.record.value == b"waits"
+    try:
+        _klamm("up", "--folder", folder)
+        assert _values(StandingCluster.load(folder).layout.bootstrap_servers, 2) == [(0, b"done"), (1, b"waits")]
+    finally:
+        _klamm("down", "--folder", folder)
+    assert "several clusters" in _klamm("restore", url, "--folder", tmp_path / "third", code=1)
