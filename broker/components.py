@@ -13,9 +13,11 @@ from ..cluster.clock import Clock
 from ..cluster.image import MetadataImage
 from ..cluster.process.file_system import FileSystem
 from ..cluster.process.log_levels import log_levels
+from ..cluster.remote_log import needs_bucket
 from ..proto.command_pb2 import Command, CommandResponse
 from ..proto.controller_pb2 import BrokerHeartbeat
 from ..proto.identifiers import NONE_ID
+from ..proto.problems_pb2 import ProblemKind
 from ..transport.budget import Budget
 from ..transport.timeouts import GrowingTimeouts
 from ..transport.tls.certificates import Certificates
@@ -101,6 +103,7 @@ class BrokerComponents:
         self._on_replicas = on_replicas
         self._file_system = file_system
         self.tiering: Tiering | None = None
+        self._configs_seen: object = None
         self._forwarding = ForwardingService()
         self._authorizer = Authorizer(config.authorization, self.image, clock)
         self._build_lifecycle()
@@ -394,8 +397,18 @@ class BrokerComponents:
         await self.groups.on_metadata(old, new)
         await self.transactions.on_metadata(old, new)
         await self._dynamic.on_metadata(new)
+        if self.tiering is None and new.configs is not self._configs_seen:
+            self._report_missing_bucket(new)
         if self._on_replicas is not None:
             self._on_replicas(len(self._log_dirs.logs))
+
+    def _report_missing_bucket(self, image: MetadataImage) -> None:
+        problems, self._configs_seen = self.replica_manager.partitions.problems, image.configs
+        if needs_bucket(image.configs.values()):
+            message = "The broker has no bucket, but other nodes or tiered topics do. Set remote.log.storage.url."
+            problems.report("", NONE_ID, ProblemKind.BUCKET_UNAVAILABLE, message)
+        else:
+            problems.clear("", NONE_ID, ProblemKind.BUCKET_UNAVAILABLE)
 
     async def _submit(self, command: Command) -> CommandResponse:
         timeout_ms = int(COMMAND_TIMEOUT_MS * self._config.network.timeout_factor)

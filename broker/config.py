@@ -39,6 +39,7 @@ from ..cluster.settings.setting import build, derived_from, key_of, keys_of, sec
 from ..cluster.settings.unknown_keys import FileConfig, declared_only
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, TOPIC_CONFIG_KEYS, validate_cluster
 from ..cluster.topic_tuning import WITHOUT_EFFECT
+from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, RECORD_BATCH_BYTES_MAX, WORKERS_MAX, BrokerId, worker_ids
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.node_identity import NodeRole
@@ -368,6 +369,7 @@ class BrokerConfig:
         of_listeners: list[str] = []
         connections = errors.result(lambda: _connections(values, properties, of_listeners, errors))
         monitoring = errors.result(lambda: MonitoringConfig.from_values(values))
+        errors.result(lambda: _check_bucket(values))
         errors.check()
         network, listeners = connections
         login = {"login_seconds_max": 2 * network.setup_timeout_ms / 1000}
@@ -448,6 +450,17 @@ def _batch_size_remarks(topic_defaults: Mapping[str, str]) -> tuple[str, ...]:
     if int(topic_defaults.get("message.max.bytes", 0)) <= RECORD_BATCH_BYTES_MAX:
         return ()
     return (f"message.max.bytes counts as {RECORD_BATCH_BYTES_MAX}: Klamm takes no larger record batches",)
+
+
+def _check_bucket(values: ConfigValues) -> None:
+    """Kafka's switch need not be set, and must not contradict the URL."""
+    switch, has_url = key_of(ClusterWideConfig, "has_bucket"), values[key_of(BucketConfig, "url")] is not None
+    if values.is_given(switch) and values[switch] != has_url:
+        raise KafkaConfigurationError(
+            f"{SYSTEM_ENABLE}=false contradicts remote.log.storage.url; remove one of them"
+            if has_url
+            else f"{SYSTEM_ENABLE}=true needs a bucket; set remote.log.storage.url, such as s3://name/prefix"
+        )
 
 
 def _topic_defaults(properties: Mapping[str, str], errors: ConfigErrors) -> Mapping[str, str]:

@@ -38,6 +38,7 @@ from .broker import BrokerRegistration, Endpoint
 from .invariant import InvariantError, invariant
 from .partition import FIRST_LEADER_EPOCH, LeaderRecoveryState, PartitionImage
 from .records import (
+    BUCKET_MARKER,
     CLUSTER_RESOURCE_NAME,
     CONFIG_RESOURCE_BROKER,
     CONFIG_RESOURCE_FILE,
@@ -227,6 +228,11 @@ class MetadataImage:
     def file_settings(self, name: str = CLUSTER_RESOURCE_NAME) -> Mapping[str, str]:
         """The settings of the whole cluster that nodes have in their files: those in force, or those of one node."""
         return self.configs.get((CONFIG_RESOURCE_FILE, name), {})
+
+    @property
+    def bucket_marker(self) -> str:
+        """The key of the object by which brokers recognize the cluster's bucket, or ""."""
+        return self.configs.get(BUCKET_MARKER[:2], {}).get(BUCKET_MARKER[2], "")
 
     def cluster_defaults(self) -> Mapping[str, str]:
         """The cluster-wide dynamic defaults, and those from files where there is none."""

@@ -24,6 +24,8 @@ CONTROLLER_FILE_NAME: Final = "controller"
 """The name of the resource with the settings in the active controller's file. Those of brokers have their ids."""
 CLUSTER_RESOURCE_NAME: Final = ""
 """The broker resource that stands for every broker: cluster-wide defaults."""
+BUCKET_MARKER: Final = (1001, "", "marker")
+"""The resource type, resource name and key of the entry that names the bucket's marker. No client can reach it."""
 
 
 def cluster_record(

@@ -8,7 +8,7 @@ The settings follow Kafka's rules, and its messages where tools look for them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from ..proto.bucket_pb2 import RemoteLogRecord
@@ -35,6 +35,12 @@ def starting_at(record: RemoteLogRecord, start_offset: int) -> RemoteLogRecord:
     if not after.newest:
         after.size_bytes = 0
     return after
+
+
+def needs_bucket(configs: Iterable[Mapping[str, str]]) -> bool:
+    """True if these settings say that a topic is tiered or a node has a bucket. Every broker then needs it."""
+    keys = SYSTEM_ENABLE, REMOTE_STORAGE_ENABLE
+    return any(each.get(key, "").strip().lower() == "true" for each in configs for key in keys)
 
 
 def tiering_error(

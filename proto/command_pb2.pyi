@@ -102,6 +102,7 @@ class Command(_message.Message):
     COMPLETE_REASSIGNMENTS_FIELD_NUMBER: _builtins.int
     COMMIT_REMOTE_LOG_FIELD_NUMBER: _builtins.int
     CLAIM_ROUND_FIELD_NUMBER: _builtins.int
+    SET_BUCKET_MARKER_FIELD_NUMBER: _builtins.int
     BROKER_FILE_FIELD_NUMBER: _builtins.int
     CONTROLLER_FILE_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
@@ -182,6 +183,8 @@ class Command(_message.Message):
     @_builtins.property
     def claim_round(self) -> Global___ClaimRoundCommand: ...
     @_builtins.property
+    def set_bucket_marker(self) -> Global___SetBucketMarkerCommand: ...
+    @_builtins.property
     def broker_file(self) -> Global___BrokerFileCommand: ...
     @_builtins.property
     def controller_file(self) -> Global___ControllerFileCommand: ...
@@ -226,14 +229,15 @@ class Command(_message.Message):
         complete_reassignments: Global___CompleteReassignmentsCommand | None = ...,
         commit_remote_log: Global___CommitRemoteLogCommand | None = ...,
         claim_round: Global___ClaimRoundCommand | None = ...,
+        set_bucket_marker: Global___SetBucketMarkerCommand | None = ...,
         broker_file: Global___BrokerFileCommand | None = ...,
         controller_file: Global___ControllerFileCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "broker_file", b"broker_file", "claim_round", b"claim_round", "command", b"command", "commit_remote_log", b"commit_remote_log", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_file", b"controller_file", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "broker_file", b"broker_file", "claim_round", b"claim_round", "command", b"command", "commit_remote_log", b"commit_remote_log", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_file", b"controller_file", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "set_broker_maintenance", b"set_broker_maintenance", "set_bucket_marker", b"set_bucket_marker", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "broker_file", b"broker_file", "claim_round", b"claim_round", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "commit_remote_log", b"commit_remote_log", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "controller_file", b"controller_file", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_controller", b"add_controller", "allocate_producer_ids", b"allocate_producer_ids", "alter_client_quotas", b"alter_client_quotas", "alter_partition", b"alter_partition", "alter_partition_reassignments", b"alter_partition_reassignments", "alter_scram_credentials", b"alter_scram_credentials", "become_controller", b"become_controller", "broker_file", b"broker_file", "claim_round", b"claim_round", "client_host", b"client_host", "client_id", b"client_id", "command", b"command", "commit_remote_log", b"commit_remote_log", "complete_reassignments", b"complete_reassignments", "controlled_shutdown", b"controlled_shutdown", "controller_epoch", b"controller_epoch", "controller_file", b"controller_file", "create_acls", b"create_acls", "create_partitions", b"create_partitions", "create_topics", b"create_topics", "decision_version", b"decision_version", "delete_acls", b"delete_acls", "delete_topics", b"delete_topics", "depose_leaders", b"depose_leaders", "elect_by_logs", b"elect_by_logs", "elect_leaders", b"elect_leaders", "fence_brokers", b"fence_brokers", "incremental_alter_configs", b"incremental_alter_configs", "principal", b"principal", "refuses_excess", b"refuses_excess", "register_broker", b"register_broker", "remove_controller", b"remove_controller", "replica_conflict", b"replica_conflict", "replica_failed", b"replica_failed", "request_id", b"request_id", "seed", b"seed", "set_broker_maintenance", b"set_broker_maintenance", "set_bucket_marker", b"set_bucket_marker", "time_ms", b"time_ms", "unfence_broker", b"unfence_broker", "unregister_broker", b"unregister_broker", "update_features", b"update_features"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict", "elect_by_logs", "depose_leaders", "complete_reassignments", "commit_remote_log", "claim_round", "broker_file", "controller_file"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["become_controller", "register_broker", "fence_brokers", "unfence_broker", "controlled_shutdown", "unregister_broker", "create_topics", "delete_topics", "create_partitions", "incremental_alter_configs", "alter_partition", "elect_leaders", "alter_partition_reassignments", "allocate_producer_ids", "replica_failed", "create_acls", "delete_acls", "alter_scram_credentials", "alter_client_quotas", "update_features", "set_broker_maintenance", "add_controller", "remove_controller", "replica_conflict", "elect_by_logs", "depose_leaders", "complete_reassignments", "commit_remote_log", "claim_round", "set_bucket_marker", "broker_file", "controller_file"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_command) -> _WhichOneofReturnType_command | None: ...
 
@@ -1034,6 +1038,37 @@ class ReplicaFailedCommand(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicaFailedCommand: _TypeAlias = ReplicaFailedCommand  # noqa: Y015
+
+@_typing.final
+class SetBucketMarkerCommand(_message.Message):
+    """Names the object by which brokers recognize the cluster's bucket (broker/tiering/bucket_check.py)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BROKER_ID_FIELD_NUMBER: _builtins.int
+    BROKER_EPOCH_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    REPLACES_FIELD_NUMBER: _builtins.int
+    broker_id: _builtins.int
+    broker_epoch: _builtins.int
+    key: _builtins.str
+    replaces: _builtins.str
+    """nothing changes unless this is the current one; "": there is none"""
+    def __init__(
+        self,
+        *,
+        broker_id: _builtins.int = ...,
+        broker_epoch: _builtins.int = ...,
+        key: _builtins.str = ...,
+        replaces: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "key", b"key", "replaces", b"replaces"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetBucketMarkerCommand: _TypeAlias = SetBucketMarkerCommand  # noqa: Y015
 
 @_typing.final
 class CommitRemoteLogCommand(_message.Message):

@@ -87,6 +87,7 @@ COMMANDS_OF_BROKERS: Final = frozenset(
         "complete_reassignments",
         "commit_remote_log",
         "claim_round",
+        "set_bucket_marker",
     }
 )
 """A broker sends these for itself, and names itself in them."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
@@ -12,13 +13,17 @@ from ...proto.bucket_url import BucketUrl
 from ...proto.records.batch import Buffer
 from .config import BucketConfig
 from .folder_store import FolderStore
-from .store import BucketError, Listed, Store
+from .store import BucketError, Listed, MissingObjectError, Store
 
 
 def open_store(config: BucketConfig, file_system: FileSystem) -> Store:
     """Call it in the process that uses the store."""
     assert config.url is not None
-    return FolderStore(file_system, BucketUrl.parse(config.url).path)
+    if (url := BucketUrl.parse(config.url)).scheme == "file":
+        return FolderStore(file_system, url.path, config.request_timeout_ms)
+    from .cloud_store import CloudStore  # only now, because it imports obstore
+
+    return CloudStore(config, url)
 
 
 class Bucket:
@@ -31,28 +36,63 @@ class Bucket:
         """The prefixes below which it may delete: its own, and those of clusters that it has taken over."""
         self.counts: Counter[tuple[str, str]] = Counter()
         """Its keys are "calls", "errors" or "bytes", and then "put", "get", "list" or "delete"."""
+        self.marker = ""
+        """The key of an object that the cluster's bucket has. `BucketCheck` sets it, and uses the following ones."""
+        self.refusal = ""  # why this bucket is not known to be the cluster's
+        self.failed_key = ""  # of the last get that has failed
+        self.was_checked = asyncio.Event()
+        self.was_checked.set()
 
     async def put(self, key: str, data: Buffer) -> None:
         invariant(key.startswith(self.prefix), f"{key} is not below the cluster's prefix")
         with self._call("put"):
+            await self.require_own()
             await self.store.put(key, data)
         self.counts["bytes", "put"] += len(data)
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
         with self._call("get"):
-            data = await self.store.get(key, start, end)
+            try:
+                data = await self.store.get(key, start, end)
+            except MissingObjectError:
+                await self.require_own()
+                await self.read_marker()  # a missing bucket can look like a missing object
+                raise
+            except BucketError:
+                self.failed_key = key
+                raise
         self.counts["bytes", "get"] += len(data)
         return data
 
     async def list(self, prefix: str) -> AsyncIterator[Listed]:
         with self._call("list"):
+            await self.require_own()
             async for each in self.store.list(prefix):
                 yield each
 
     async def delete(self, key: str) -> None:
         invariant(key.startswith(tuple(self.owned)), f"{key} belongs to another cluster")
         with self._call("delete"):
+            await self.require_own()
             await self.store.delete(key)
+
+    async def read_marker(self) -> None:
+        """:raises BucketError: the bucket is unavailable, or not the cluster's."""
+        try:
+            if self.marker:
+                await self.store.get(self.marker)
+        except MissingObjectError:
+            self.refusal = (
+                f"the marker {self.marker} is missing, so this is another bucket than the cluster's, or it was "
+                "emptied; give all brokers the same remote.log.storage.url, or put the objects back"
+            )
+            raise BucketError(self.refusal) from None
+
+    async def require_own(self) -> None:
+        """Waits for the first check. :raises BucketError: the bucket is not known to be the cluster's."""
+        await self.was_checked.wait()
+        if self.refusal:
+            raise BucketError(self.refusal)
 
     @contextmanager
     def _call(self, operation: str) -> Iterator[None]:

@@ -152,6 +152,7 @@ class Rounds:
         async with self._lock:
             began_ms = self._clock.monotonic_ms()
             try:
+                await self._bucket.require_own()  # the metadata then name this cluster's marker
                 self.current_ms = await self._make(self._metadata.image)
             except KafkaError as error:
                 if not self._error:

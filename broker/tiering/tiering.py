@@ -36,6 +36,7 @@ from ..replication.problems import ProblemKind
 from ..replication.replica_manager import ReplicaManager
 from ..replication.streams.command_sender import Submit
 from ..transactions.coordinator import TransactionCoordinator
+from .bucket_check import BucketCheck
 from .cuts import Cuts
 from .rounds import Rounds
 from .rules import Backlog, is_upload_due
@@ -105,6 +106,9 @@ class Tiering:
             submit=submit,
         )
         forwarding.handlers["round"] = self.rounds.handle
+        self._check = BucketCheck(
+            bucket, self._partitions.broker_id, broker_epoch, metadata, submit, self._partitions.problems
+        )
         self._partitions.on_created = self._give_history
         replicas.commit_start = self._commit_start
 
@@ -118,6 +122,7 @@ class Tiering:
         )
 
     def start(self) -> None:
+        self._start("check", self._check.run)
         self._start("tick", self._keep_ticking)
         self._start("rounds", self.rounds.run)
 

@@ -91,6 +91,8 @@ class FileSystem(Protocol):
 
     def remove(self, path: str, /) -> None: ...
 
+    def remove_empty_folder(self, path: str, /) -> None: ...
+
     def remove_tree(self, path: str) -> None: ...
 
     def lock(self, path: str, *, create: bool = True) -> int:
@@ -119,6 +121,7 @@ class RealFileSystem:
     sync = staticmethod(getattr(os, "fdatasync", os.fsync))
     replace = staticmethod(os.replace)
     remove = staticmethod(os.remove)
+    remove_empty_folder = staticmethod(os.rmdir)
 
     def open(self, path: str, *, create: bool = False, read_only: bool = False) -> int:
         flags = (os.O_RDONLY if read_only else os.O_RDWR) | os.O_CLOEXEC | (os.O_CREAT if create else 0)

@@ -32,7 +32,7 @@ _LOOPBACK: Final = re.compile(r"localhost|127\.[0-9.]+|::1", re.IGNORECASE | re.
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
 _MEANT_ESCAPES: Final = frozenset("\\tnrfu:=#! \"'\r\n")
-_SECRET_VALUE: Final = re.compile(r"PRIVATE KEY|password\\?=|://[^\s/@]+@")
+_SECRET_VALUE: Final = re.compile(r"PRIVATE KEY|password\\?=|://\S+@|://\S+\?\S+=")
 
 
 class Required(Enum):

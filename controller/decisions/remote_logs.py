@@ -8,9 +8,10 @@ committed one, can never be listed. Anybody may delete it, without asking a cloc
 from __future__ import annotations
 
 from ...cluster.image import MetadataImage
+from ...cluster.records import BUCKET_MARKER, config_record
 from ...cluster.remote_log import following
 from ...proto.bucket_pb2 import RemoteLogRecord
-from ...proto.command_pb2 import ClaimRoundCommand, CommandResponse, CommitRemoteLogCommand
+from ...proto.command_pb2 import ClaimRoundCommand, CommandResponse, CommitRemoteLogCommand, SetBucketMarkerCommand
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId, TopicIdPartition
 from ...proto.metadata_pb2 import MetadataRecord, RoundRecord
@@ -49,6 +50,16 @@ def decide_claim_round(image: MetadataImage, command: ClaimRoundCommand) -> Cont
     if not image.round_number == command.replaces < command.number <= image.end_offset:
         return refused(ErrorCode.INVALID_UPDATE_VERSION)
     return ControllerResult((MetadataRecord(round=RoundRecord(number=command.number)),), CommandResponse())
+
+
+def decide_set_bucket_marker(image: MetadataImage, command: SetBucketMarkerCommand) -> ControllerResult:
+    """Of brokers that propose a marker at the same time, the first one wins. The others find it in the metadata."""
+    error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
+    if error is not None:
+        return refused(error.error_code, error.message)
+    if command.replaces != image.bucket_marker:
+        return refused(ErrorCode.INVALID_UPDATE_VERSION)
+    return ControllerResult((config_record(*BUCKET_MARKER, command.key),), CommandResponse())
 
 
 def untiered_records(image: MetadataImage, topic_name: str) -> list[MetadataRecord]:

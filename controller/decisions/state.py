@@ -44,7 +44,7 @@ from .log_elections import decide_depose_leaders, decide_elect_by_logs
 from .partitions import decide_create_partitions
 from .reassignment import decide_alter_partition_reassignments, decide_complete_reassignments
 from .remembered_responses import RememberedResponses
-from .remote_logs import decide_claim_round, decide_commit_remote_log
+from .remote_logs import decide_claim_round, decide_commit_remote_log, decide_set_bucket_marker
 from .replica_conflict import decide_replica_conflict
 from .replica_failed import decide_replica_failed
 from .result import ControllerResult, refused
@@ -91,6 +91,7 @@ _DECIDE: Final[dict[str, Callable[[MetadataImage, Command], ControllerResult]]] 
     ),
     "commit_remote_log": lambda image, command: decide_commit_remote_log(image, command.commit_remote_log),
     "claim_round": lambda image, command: decide_claim_round(image, command.claim_round),
+    "set_bucket_marker": lambda image, command: decide_set_bucket_marker(image, command.set_bucket_marker),
     "elect_by_logs": lambda image, command: decide_elect_by_logs(image, command.elect_by_logs),
     "depose_leaders": lambda image, command: decide_depose_leaders(image, command.depose_leaders),
     "allocate_producer_ids": lambda image, command: decide_allocate_producer_ids(image, command.allocate_producer_ids),

@@ -354,6 +354,11 @@ class FakeFileSystem:
         self._existing(path)
         del self.files[path]
 
+    def remove_empty_folder(self, path: str, /) -> None:
+        if self.list_folder(path):
+            raise OSError(errno.ENOTEMPTY, "not empty", path)
+        self.folders.discard(path)
+
     def remove_tree(self, path: str) -> None:
         self._maybe_fail("remove_tree", path)
         self.folders = {each for each in self.folders if not (each + "/").startswith(path + "/")}

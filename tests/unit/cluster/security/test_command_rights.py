@@ -150,6 +150,7 @@ def test_each_command_from_outside_is_in_the_list() -> None:
         "replica_conflict",
         "commit_remote_log",
         "claim_round",
+        "set_bucket_marker",
         "complete_reassignments",
         "broker_file",
         "controller_file",

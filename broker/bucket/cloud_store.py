@@ -1,0 +1,170 @@
+"""A store in S3, Google Cloud Storage or Azure Blob Storage, through obstore.
+
+Its client is made at the first call: it starts threads, so it would not work in a process that is forked later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from obstore.exceptions import BaseError
+from obstore.store import AzureStore, GCSStore, S3Store
+
+from ...proto.bucket_url import BucketUrl
+from ...proto.records.batch import Buffer
+from .config import ALLOW_HTTP, BucketConfig
+from .store import BucketError, Listed, MissingObjectError
+
+_Client = S3Store | GCSStore | AzureStore
+_CLIENTS: Final[dict[str, Any]] = {"s3": S3Store, "gs": GCSStore, "az": AzureStore}
+_ENDPOINT_VARIABLES: Final = {
+    "s3": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
+    "az": ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
+}
+_ENDPOINT_OPTIONS: Final = {"s3": ("endpoint", "aws_endpoint_url_s3"), "gs": ("base_url",), "az": ("endpoint",)}
+_RETRIES: Final = {"max_retries": 2, "retry_timeout": timedelta(seconds=5)}  # the callers try again, too
+_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
+_ROLE_SERVERS: Final = ("169.254.169.254", "metadata.google.internal")
+_KEY_LINE: Final = re.compile(r"^((?:aws|azure|google)_\w+) *= *(.*\S)", re.IGNORECASE | re.MULTILINE)
+_SECRET_NAME: Final = re.compile(r"(aws|azure|google)_\w*(key|secret|token)", re.IGNORECASE)
+_HINTS: Final = {
+    "400": "; check remote.log.storage.region and the keys",
+    "401": "; check the keys",
+    "403": "; check the keys, their rights and this machine's clock",
+    "404": "; check remote.log.storage.url, and create the bucket",
+}
+
+
+class CloudStore:
+    """See `Store`."""
+
+    def __init__(self, config: BucketConfig, url: BucketUrl) -> None:
+        self._config = config
+        self._url = url
+        self._client: _Client | None = None
+        self._options: dict[str, Any] = {}
+        self._preparing = asyncio.Lock()
+        self._has_failed = False  # its files are then read again, because they may have new keys
+
+    async def put(self, key: str, data: Buffer) -> None:
+        async with self._call() as client:
+            # A multipart upload that is cancelled would stay in the bucket, unseen and paid for.
+            await client.put_async(key, data, use_multipart=False)
+
+    async def get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
+        async with self._call() as client:
+            try:
+                if end is not None and end <= start:
+                    await client.head_async(key)
+                    return b""
+                span: Any = {"range": (start, end) if end else {"offset": start}} if start or end else {}
+                return bytes(await (await client.get_async(key, options=span)).buffer_async())
+            except FileNotFoundError as error:
+                if _means_missing_key(error):
+                    raise MissingObjectError(f"{key} is missing") from None
+                raise
+            except BaseError as error:
+                if _status(str(error)) == "416":  # the range begins after the object's end
+                    return b""
+                raise
+
+    async def list(self, prefix: str) -> AsyncIterator[Listed]:
+        async with self._call() as client:
+            pages = client.list(prefix, chunk_size=1_000)
+        while True:
+            async with self._call():
+                page = await anext(pages, None)
+            if page is None:
+                return
+            for each in page:
+                yield Listed(each["path"], each["size"])
+
+    async def delete(self, key: str) -> None:
+        async with self._call() as client:
+            try:
+                await client.delete_async(key)
+            except FileNotFoundError as error:
+                if not _means_missing_key(error):
+                    raise
+
+    @asynccontextmanager
+    async def _call(self) -> AsyncIterator[_Client]:
+        try:
+            async with asyncio.timeout(self._config.request_timeout_ms / 1000):
+                async with self._preparing:
+                    if self._client is None or self._has_failed:
+                        self._has_failed = False
+                        await asyncio.to_thread(self._prepare)
+                assert self._client is not None
+                yield self._client
+        except TimeoutError:
+            raise BucketError(f"no answer within {self._config.request_timeout_ms} ms") from None
+        except BucketError:
+            raise
+        except Exception as error:  # noqa: BLE001 - obstore's errors have no common base
+            self._has_failed = True
+            raise BucketError(self._reason(error)) from None  # a traceback must not show the original either
+
+    def _prepare(self) -> None:
+        if (options := self._read_options()) != self._options or self._client is None:
+            self._options, self._client = options, None
+            self._client = _CLIENTS[self._url.scheme](self._url.name, prefix=self._url.path or None, **options)
+
+    def _read_options(self) -> dict[str, Any]:
+        config, scheme = self._config, self._url.scheme
+        options: dict[str, Any] = {}
+        client: dict[str, Any] = {"timeout": timedelta(milliseconds=config.request_timeout_ms)}
+        if config.credentials is not None:
+            lines = _KEY_LINE.findall(Path(config.credentials).read_text(encoding="utf-8", errors="replace"))
+            options = {name.lower(): value for name, value in lines}
+            if not 0 < len(lines) == len(options):
+                raise ValueError(f"{config.credentials} must have one set of keys, in lines like AWS_ACCESS_KEY_ID=...")
+        if config.truststore is not None:
+            client["root_certificate"] = Path(config.truststore).read_bytes()
+        endpoint = config.endpoint or next(filter(None, map(os.getenv, _ENDPOINT_VARIABLES.get(scheme, ()))), "")
+        is_exposed = endpoint.startswith("http:") and urlsplit(endpoint).hostname not in _LOOPBACK
+        if is_exposed and not config.allows_http:
+            raise ValueError(f"the endpoint is on another machine, and has no TLS; use https, or set {ALLOW_HTTP}=true")
+        client["allow_http"] = endpoint.startswith("http:")
+        options |= dict.fromkeys(_ENDPOINT_OPTIONS[scheme], endpoint) if endpoint else {}
+        if scheme == "s3":
+            # Signing a body costs more than all the rest of a put. Garage's bulk delete fails for a missing key.
+            options |= {"unsigned_payload": not is_exposed, "disable_bulk_delete": True}
+            options |= {"region": config.region} if config.region else {}
+        return {"config": options, "client_options": client, "retry_config": _RETRIES}
+
+    def _reason(self, error: Exception) -> str:
+        """obstore's text has the URL and the server's answer, and both can hold keys. So only parts of it are used."""
+        text = str(error)
+        if (request := re.search(r"performing [A-Z]+ (?:https?://(?:[^/\s]*@)?([^/?\s]+))?", text)) is None:
+            reason = re.sub(r"\?\S+", "", text.partition("\n")[0])
+            for name, value in (*os.environ.items(), *self._options.get("config", {}).items()):
+                if _SECRET_NAME.match(name) and value:
+                    reason = reason.replace(str(value).strip(), "[hidden]")
+            return reason[:250]
+        if (server := request[1] or "the server").startswith(_ROLE_SERVERS):
+            return "no keys are set, and this machine has no role; see remote.log.storage.credentials.location"
+        if status := _status(text):
+            code = "".join(re.findall(r"<Code>([A-Za-z]{1,40})<", text)[:1])
+            return f"{server} has answered {status} {code}".rstrip() + _HINTS.get(status, "")
+        if flaw := re.search(r"InvalidCertificate\(\s*(\w+)", text):
+            return f"{server} has no valid certificate: {flaw[1]}; see remote.log.storage.ssl.truststore.location"
+        cause = re.findall(r'(?:message: "|error: "|kind: )([A-Za-z :]+)', text)
+        return f"{server} cannot be reached: {cause[-1] if cause else 'no answer'}"
+
+
+def _status(text: str) -> str:
+    found = re.search(r"status code: (\d{3})", text)
+    return found[1] if found else ""
+
+
+def _means_missing_key(error: FileNotFoundError) -> bool:
+    return not re.search("<Code>(NoSuchBucket|ContainerNotFound)<", str(error))
