@@ -381,7 +381,8 @@ class ProblemList:
 class BucketInfo:
     """The object storage of a cluster. `size_bytes` counts the objects of all partitions.
 
-    `restorable_age_ms` is the age of the newest state that can be restored from it, or None if none is known.
+    `restorable_age_ms` is the age of the newest state that can be restored from it. It is None unless the active
+    broker with the lowest id was asked, and has backed up the cluster since it took that role.
     """
 
     url: str

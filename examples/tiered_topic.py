@@ -1,4 +1,4 @@
-"""Keeps a topic's history in a bucket, and writes on while the bucket is down.
+"""Keeps a topic's history in a bucket, writes on while the bucket is down, and restores the cluster from it.
 
 It starts a test cluster of its own, whose bucket is a temporary folder. In production it would be s3://... instead.
 """
@@ -39,3 +39,7 @@ with Kit(bucket=True, spare=False) as klamm:
 
     assert read(servers) == list(range(1010))
     print("read 1010 records from the bucket and the disks")
+
+    klamm.restore_from_bucket()  # deletes the data of all nodes, and runs `klamm restore`
+    assert read(servers) == list(range(1010))
+    print("read 1010 records after all disks were lost")

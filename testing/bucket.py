@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING, Any, Generic
 
 from ..deploy.machine.errors import ClusterStateError
 from ..faults.fault_rule import BUCKET, Action, FaultRule, Selector
 from .fault_target import Added
-from .kit_client import KitClient
 from .waiting import NotYet, wait_for
 
 if TYPE_CHECKING:
@@ -41,7 +40,7 @@ class Bucket(Generic[Added]):
         return self._add(FaultRule(Selector(api=BUCKET, topic=topic, times=None), Action(kind="error")))
 
     def lose_response(self) -> Added:
-        """The next object is stored, but its broker gets an error. The test fails if no object is put."""
+        """The next object of a partition is stored, but its broker gets an error. The test fails if none is put."""
         return self._add(FaultRule(Selector(api=BUCKET), Action(kind="lose_response")))
 
 
@@ -56,13 +55,15 @@ def bucket_url(cluster: LocalCluster) -> str:
     return cluster.bucket_url
 
 
-def move_to_bucket(client: KitClient, topic: str, ends: list[int], timeout_s: float) -> None:
-    """Waits until no replica in sync has the records of a tiered topic below the ends of its partitions."""
+def settle(cluster: LocalCluster, command: str, arguments: dict[str, Any], what: str, timeout_s: float) -> None:
+    """Repeats a command of `BucketCommands` until no broker has anything left to do."""
 
     def look() -> NotYet | None:
-        results = client.cluster.control.call("bucket_move", {"topic": topic, "ends": ends})
+        results = cluster.control.call(command, arguments)
+        if not results:
+            return NotYet("no broker is running")
         waiting = [f"broker {broker}: {reason}" for broker, reasons in results.items() for reason in reasons]
         return NotYet("; ".join(waiting[:5])) if waiting else None
 
     __tracebackhide__ = True
-    wait_for(look, f"the records of topic {topic!r} to move to the bucket", timeout_s)
+    wait_for(look, what, timeout_s)

@@ -27,7 +27,7 @@ from ..proto.client_warnings.catalog import ClientWarning
 from ..proto.errors import KafkaError
 from .assertions import Assertions
 from .bad_record import BadRecord, BadRecordKind
-from .bucket import Bucket
+from .bucket import Bucket, bucket_url, settle
 from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
 from .cluster_rules import first_rules
 from .environment import Addresses, login_variables, variables_for
@@ -227,6 +227,23 @@ class Kit(Assertions):
         __tracebackhide__ = True
         self._end_faults()
         await_health(self.cluster, timeout_s)
+
+    def restore_from_bucket(self, *, back_up: bool = True, timeout_s: float = WAIT_SECONDS_MAX) -> None:
+        """Kills all nodes, deletes their disks, and restores the cluster from its bucket at the same addresses.
+
+        The bucket first gets all that is committed. With `back_up=False` it does not, so the last seconds are lost as
+        in a real disaster. Open transactions are aborted, and the cluster gets a new id: start new clients afterwards.
+
+        :raises ClusterStateError: the cluster has no bucket, or the restore has failed
+        """
+        __tracebackhide__ = True
+        bucket_url(self.cluster)
+        if back_up:
+            self._client.await_metadata()
+            settle(self.cluster, "bucket_back_up", {}, "the bucket to have the newest state", timeout_s)
+        with self._client.registry.lock:
+            self._client.close()
+            self.cluster.restore_from_bucket()
 
     def reset(self) -> None:
         """Heals the cluster and resets it: it then has no topics, groups, schemas, open transactions, changed settings
@@ -483,6 +500,7 @@ class AsyncKit(Twin[Kit]):
 
     heal = awaitable(Kit.heal)
     reset = awaitable(Kit.reset)
+    restore_from_bucket = awaitable(Kit.restore_from_bucket)
     requests = awaitable(Kit.requests)
     timeline = awaitable(Kit.timeline)
     warnings = awaitable(Kit.warnings)

@@ -12,7 +12,7 @@ from ..deploy.machine.settings import as_texts
 from ..proto.errors import TopicAlreadyExistsError, UnknownTopicOrPartitionError
 from ..proto.identifiers import TopicPartition
 from ..schemas.wire_format import subject_of
-from .bucket import bucket_url, move_to_bucket
+from .bucket import bucket_url, settle
 from .kit_client import CHANGE_TIMEOUT_MS, KitClient
 from .leaders import move_leader
 from .record import Headers, Record, Timestamp, seeds
@@ -191,7 +191,8 @@ class Topic:
         bounds = [
             wait_for(partial(client.bounds, it), f"{it}'s leader", timeout_s) for it in self._partitions(timeout_s)
         ]
-        move_to_bucket(client, self.name, [each.last_stable_offset for each in bounds], timeout_s)
+        arguments = {"topic": self.name, "ends": [each.last_stable_offset for each in bounds]}
+        settle(client.cluster, "bucket_move", arguments, f"topic {self.name!r} to move to the bucket", timeout_s)
 
     def _partitions(self, timeout_s: float) -> list[TopicPartition]:
         """Returns the topic's partitions. If the topic was deleted, for example by `Kit.reset`, it is created again."""

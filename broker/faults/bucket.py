@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from typing import Any
+from typing import Any, Final
 
 from ...cluster.image import MetadataImage
 from ...faults.agent.agent import ActiveFault, Agent
 from ...faults.fault_rule import BUCKET
 from ...faults.seen_request import SeenPartition, SeenRequest
+from ...proto.errors import KafkaError
 from ...proto.identifiers import Offset
 from ...proto.records.batch import Buffer
 from ..bucket.downloading import Downloading
@@ -20,6 +21,8 @@ from ..replication.partition import Partition
 from ..replication.replica_manager import ReplicaManager
 from ..tiering.rules import ages_of
 from ..tiering.tiering import Tiering
+
+_BACK_UP_MS_MAX: Final = 20_000
 
 
 class StoreWithFaults:
@@ -33,7 +36,7 @@ class StoreWithFaults:
     async def put(self, key: str, data: Buffer) -> None:
         await self._reach(key)
         await self._store.put(key, data)
-        if await self._hits("lose_response", key):
+        if Name.of(key) and await self._hits("lose_response", key):
             raise BucketError("the response of the bucket was lost (a fault of the test)")
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
@@ -88,7 +91,7 @@ class BucketCommands:
         self._faults: list[ActiveFault] = []
         tiering.bucket.store = StoreWithFaults(tiering.bucket.store, agent, lambda: replicas.partitions.image)
         agent.on_faults = self._take_faults
-        agent.commands.update(bucket_move=self._move)
+        agent.commands.update(bucket_move=self._move, bucket_back_up=self._back_up)
 
     @property
     def is_down(self) -> bool:
@@ -99,6 +102,14 @@ class BucketCommands:
         before, self._faults = self._faults, [each for each in faults if each.rule.selector.api == BUCKET]
         if before != self._faults:
             self._tiering.start_afresh()
+
+    async def _back_up(self, _: dict[str, Any]) -> list[str]:
+        """Returns nothing once the bucket has all that is committed, and otherwise why it has not."""
+        try:
+            await self._tiering.rounds.back_up(_BACK_UP_MS_MAX)
+        except KafkaError as error:
+            return [str(error)]
+        return []
 
     async def _move(self, arguments: dict[str, Any]) -> list[str]:
         """Moves the records of `topic` below `ends`, one for each partition. Returns what is not finished."""

@@ -29,7 +29,12 @@ _COUNTERS: Final = (
 def describe_bucket(tiering: Tiering, url: str, image: Callable[[], MetadataImage]) -> BucketDescription:
     """The size is that of the whole cluster, which every broker has in its metadata."""
     size_bytes = sum(each.size_bytes for each in image().remote_logs.values())
-    return BucketDescription(url=url, size_bytes=size_bytes, restorable_age_ms=NONE_ID)
+    return BucketDescription(url=url, size_bytes=size_bytes, restorable_age_ms=_restorable_age_ms(tiering))
+
+
+def _restorable_age_ms(tiering: Tiering) -> int:
+    current_ms = tiering.rounds.current_ms
+    return NONE_ID if current_ms is None else max(0, tiering.clock.wall_ms() - current_ms)
 
 
 def bucket_families(tiering: Tiering) -> Iterator[Family]:
@@ -49,3 +54,5 @@ def bucket_families(tiering: Tiering) -> Iterator[Family]:
         samples = (Sample(count, label("topic", topic)) for topic, count in by_topic.items())
         yield gauge(_PREFIX + name, documentation, Sample(by_topic.total()), *samples)
     yield gauge("klamm_bucket_download_bytes", "Memory for what consumers read from it.", tiering.downloads.held_bytes)
+    if (age_ms := _restorable_age_ms(tiering)) >= 0:
+        yield gauge("klamm_bucket_restorable_age_seconds", "What a restore from the bucket would lose.", age_ms / 1000)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
+from contextlib import suppress
 
 from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
@@ -10,11 +12,11 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ...client import ConfigResource, ConfigResourceType
+from ...client import AsyncAdmin, BucketInfo, ClusterInfo, ConfigResource, ConfigResourceType
 from ...client.operations.status.cluster_status import bucket_line
-from ...proto.errors import NodeNotReadyError
+from ...proto.errors import KafkaError, NodeNotReadyError
 from ..shown_settings import entered_value
-from ..site import change, if_allowed, render, rows_of, text_of, visit_of
+from ..site import OFFSETS_MS_MAX, change, if_allowed, render, rows_of, text_of, visit_of
 
 
 async def listing(request: Request) -> Response:
@@ -23,15 +25,26 @@ async def listing(request: Request) -> Response:
     topics = await admin.describe_topics()
     partitions = [partition for topic in topics for partition in topic.partitions]
     moves = await if_allowed(admin.list_partition_reassignments())
+    bucket = await _bucket(admin, cluster)
     return render(
         request,
         "brokers.html",
         cluster=cluster,
-        bucket=cluster.bucket and bucket_line(cluster.bucket),
+        bucket=bucket and bucket_line(bucket),
         leaders=Counter(partition.leader for partition in partitions),
         replicas=Counter(broker for partition in partitions for broker in partition.replicas),
         moves=None if moves is None else rows_of(request, list(moves.items())),
     )
+
+
+async def _bucket(admin: AsyncAdmin, cluster: ClusterInfo) -> BucketInfo | None:
+    """Only one broker knows the age of the last backup."""
+    active = [each.broker_id for each in cluster.brokers if not each.fenced and not each.in_controlled_shutdown]
+    if active and cluster.bucket is not None and cluster.bucket.restorable_age_ms is None:
+        with suppress(KafkaError, TimeoutError):
+            async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
+                return (await admin.describe_cluster(broker_id=min(active))).bucket
+    return cluster.bucket
 
 
 async def broker_page(request: Request) -> Response:

@@ -127,9 +127,10 @@ def test_a_killed_leader_loses_no_record() -> None:
     assert re.fullmatch(r"leader: broker \d, in-sync replicas: \[1, 2, 3\]", after)
 
 
-def test_a_tiered_topic_outlasts_its_local_retention_and_an_outage() -> None:
+def test_a_tiered_topic_outlasts_its_local_retention_an_outage_and_its_disks() -> None:
     assert run(example("tiered_topic.py")) == [
         "the topic starts at offset 0, and the disks at 1000",
         "wrote 10 records while the bucket was down",
         "read 1010 records from the bucket and the disks",
+        "read 1010 records after all disks were lost",
     ]

@@ -207,7 +207,9 @@ def bucket_line(bucket: BucketInfo) -> str:
     """Says where the bucket is, how much it holds, and how old its newest restorable state is."""
     age_ms = bucket.restorable_age_ms
     state = (
-        "no restorable state is known" if age_ms is None else f"its newest restorable state is {time_span(age_ms)} old"
+        "the age of its newest restorable state is unknown"
+        if age_ms is None
+        else f"its newest restorable state is {time_span(age_ms)} old"
     )
     return f"{bucket.url} holds {size_text(bucket.size_bytes)} of partitions; {state}"
 

@@ -132,3 +132,22 @@ def test_queues_lag_backups_and_trim_go_by_the_start_in_the_bucket(klamm: Kit, t
     assert [(each.offset, each.text) for each in orders.records()] == [(1, "b"), (2, "c")]
     orders.move_to_bucket()
     assert texts(klamm) == ["b", "c"]
+
+
+@pytest.mark.full
+def test_a_restored_cluster_has_the_records_and_serves_the_next_test(klamm: Kit) -> None:
+    orders = klamm.topic("orders")
+    orders.seed(["old"])
+    orders.move_to_bucket()
+    orders.seed(["new"])
+    klamm.restore_from_bucket()
+    assert texts(klamm) == ["old", "new"]
+    klamm.wait_until(lambda: re.search(r"state is \d+ s old", command("status --wait")))
+    for _ in range(3):  # whichever broker it asks first
+        assert re.search(r"state is \d+ s old", *asyncio.run(console_pages(klamm, "/brokers")))
+    with klamm.bucket.down():
+        orders.seed(["lost"])
+        klamm.restore_from_bucket(back_up=False)
+    assert texts(klamm) == ["old", "new"]
+    klamm.reset()
+    assert texts(klamm) == []
