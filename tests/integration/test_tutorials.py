@@ -129,4 +129,11 @@ def test_learn_replication(reader: Reader) -> None:
 
 def test_the_first_commands_of_the_page_on_object_storage(reader: Reader) -> None:
     reader.run(sample("bucket-start", {"klamm up": reader.up}))
-    assert "remote.storage.enable=true" in "".join(reader.run("klamm topics describe events"))
+    reader.run("klamm down")  # it backs up what the last seconds have brought
+    reader.run(sample("bucket-first-restore"))
+    try:
+        reader.run("klamm up --folder restored")
+        described = reader.run("KLAMM_FOLDER=restored klamm topics describe events")
+        assert "remote.storage.enable=true" in "".join(described)
+    finally:
+        reader.run("klamm down --folder restored")

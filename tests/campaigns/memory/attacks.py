@@ -407,7 +407,7 @@ ATTACKS: Final = (
     ),
     Attack("grpc_unprepared_batches", "600 batches to compress", partial(slow_batches, 600, 960_000, 0), 256),
     Attack("decompression", "40 batches that expand to 60 MiB", partial(slow_batches, 40, 60 * MIB, 1), 256),
-    Attack("downloads", "75 readers of 270 MB in the bucket", scattered_reads, 64 + 2 * 75),
+    Attack("downloads", "75 readers of 270 MB in the bucket", scattered_reads, 64 + 75),
     Attack("batches in pieces", "20 unfinished batches of 28 MiB", unfinished_batches, 256 + 2 * 28),
     Attack("gRPC logins", "4 x 200 wrong passwords", wrong_passwords, 64),
     Attack("metrics connections", "1,000 unread pages", unread_metrics, 64),
