@@ -11,7 +11,7 @@ import typer
 from ..client.operations.wording import count_of
 from .completion import complete_topic
 from .folder import FOLDER, Folder
-from .terminal.output import BootstrapServers, client_errors, fail, reachable_servers, say
+from .terminal.output import PROFILE, BootstrapServers, Servers, client_errors, fail, reachable_servers, say, servers_of
 
 Directory = Annotated[Path, typer.Argument(file_okay=False, help="The directory of the backup.")]
 Topics = Annotated[
@@ -91,6 +91,7 @@ def backup(
 
 
 def restore(
+    context: typer.Context,
     source: Annotated[
         str, typer.Argument(help="The directory of a backup, or the URL of a bucket, such as s3://name/prefix.")
     ],
@@ -107,7 +108,7 @@ def restore(
         ),
     ] = False,
     without_schemas: WithoutSchemas = False,
-    bootstrap_servers: BootstrapServers = None,
+    bootstrap_servers: Servers = None,
     at: Annotated[str | None, _for_bucket("The last round up to this time, such as 2030-01-31T14:00Z.", "TIME")] = None,
     cluster: Annotated[str | None, _for_bucket("The id of the old cluster, if the bucket has several.", "ID")] = None,
     lists: Annotated[
@@ -147,9 +148,10 @@ def restore(
     if "://" not in source:
         if options or brokers or secure or setting:
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
-        _restore_backup(Path(source), topics, keep_records, with_rights, without_schemas, bootstrap_servers)
+        servers = servers_of(context, bootstrap_servers)  # only here: a bucket needs no running cluster
+        _restore_backup(Path(source), topics, keep_records, with_rights, without_schemas, servers)
         return
-    if topics or keep_records or with_rights or without_schemas:
+    if topics or keep_records or with_rights or without_schemas or bootstrap_servers or context.meta.get(PROFILE):
         fail("a bucket restores the whole cluster; these options are for the directory of a backup", code=2)
     from .bucket_restore import restore_local, run_restore
 
