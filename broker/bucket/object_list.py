@@ -8,7 +8,7 @@ from itertools import islice, pairwise
 from typing import Final
 
 from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
-from .objects import TRAILER, Block, blocks_of, decode_footer, end_of
+from .objects import Block, blocks_of, decode_footer, end_of
 from .store import DamagedObjectError, Listed, Store, UnreadableObjectError
 
 _FOOTERS_TRIED: Final = 4
@@ -55,10 +55,14 @@ async def read_footer(store: Store, entry: RemoteObject) -> ObjectFooter:
 
 
 async def read_unlisted_footer(store: Store, listed: Listed) -> ObjectFooter:
-    """Like `read_footer`, for an object that is known only from a listing. Its entry is complete."""
-    trailer = await store.get(listed.key, max(0, listed.size_bytes - TRAILER.size))
-    length = TRAILER.unpack(trailer[-TRAILER.size :].rjust(TRAILER.size, b"\0"))[0] + TRAILER.size
-    footer = decode_footer(listed.key, await store.get(listed.key, max(0, listed.size_bytes - length)))
+    """Like `read_footer`, for an object that is known only from a listing. Its entry is complete.
+
+    It checks the blocks too, because the object may be an upload that was stored damaged and never listed.
+    """
+    data = await store.get(listed.key)
+    footer = decode_footer(listed.key, data)
+    for block in blocks_of(footer.entry):
+        block.check(data[block.position : block.position + block.size_bytes])
     footer.entry.size_bytes = listed.size_bytes
     return footer
 

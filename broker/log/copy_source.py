@@ -53,7 +53,7 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
         states = log.internals.snapshots.read_latest(log.segments.base_offset, offset)
         segments = log.segments.from_offset(states.end_offset)
         for damaged in replay_up_to(states, segments, offset):
-            if damaged is not None:
+            if damaged is not None and damaged.end_offset > log.log_start_offset:
                 raise LogCorruptError(log.topic_partition, log.directory, Offset(damaged.first_offset), damaged.reason)
             await asyncio.sleep(0)
             if log.closed or log.truncations != truncations or any(each.removed for each in segments):

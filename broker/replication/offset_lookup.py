@@ -118,8 +118,10 @@ def _list_offset(
         return ListOffsetOutcome(error.error_code, str(error))
     except KafkaError as error:  # the records of a batch cannot be decoded, or the bucket fails
         return ListOffsetOutcome(error.error_code, str(error))
+    if entry is not None and entry[1] < partition.start_offset:  # the disk follows a committed start within a second
+        return ListOffsetOutcome(ErrorCode.OFFSET_NOT_AVAILABLE, "old records are being deleted; try again")
     if entry is not None and entry[1] < end_offset:
-        return _outcome(partition, entry[0], max(Offset(entry[1]), partition.start_offset))
+        return _outcome(partition, entry[0], Offset(entry[1]))
     return (
         _not_available(partition) if unsure else ListOffsetOutcome(ErrorCode.NONE, leader_epoch=partition.leader_epoch)
     )

@@ -233,9 +233,12 @@ class Partition:
 
     def _start_where_bucket_ends(self) -> None:
         """In a tiered topic the bucket counts as a replica: its offsets must never be given to other records."""
-        end_offset = Offset(self.remote.end_offset)
-        self.log.state.due_ms = 0
-        self.log.state.explain(end_offset, self.log.log_start_offset)
+        log, end_offset = self.log, Offset(self.remote.end_offset)
+        is_guess = log.damage.at(end_offset - 1) or end_offset <= max(log.compaction.cleaned_to, log.state.cleaned_by)
+        if end_offset <= log.log_end_offset and is_guess:  # the epochs of damaged and compacted batches are not known
+            return
+        log.state.due_ms = 0
+        log.state.explain(end_offset, log.log_start_offset)
         self._start_over(end_offset)
 
     # --- roles -----------------------------------------------------------------------------------------------
@@ -607,8 +610,9 @@ class Partition:
                 LogRepair(log).lower_start(response.log_start_offset, self.host.clock.wall_ms())
 
     def _take_producers(self, data: ReplicaPartitionData, offset: Offset) -> None:
-        if data.producers and self.log.segments.is_empty and self.log.log_end_offset == offset:
-            self.log.take_producers(data.producers)
+        log = self.log
+        if data.producers and log.segments.is_empty and log.log_end_offset == offset and not len(log.producer_states):
+            log.take_producers(data.producers)
 
     def _check_space(self, disk: DiskGauge) -> None:
         try:

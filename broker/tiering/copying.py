@@ -13,6 +13,7 @@ from ..log.copy_source import abort_markers
 from ..log.partition_log import PartitionLog
 from ..log.producers.producer_snapshots import record_batch
 from ..log.producers.producer_state import ProducerStates
+from ..replication.guard import first_batch_offset
 
 _READ_BYTES: Final = 512 << 10
 
@@ -27,7 +28,7 @@ async def fill_object(
     :raises KafkaError: the log cannot be read there.
     """
     offset, epoch, newest = writer.end_offset, -1, -1
-    if (segment := log.segments.containing(offset)) is not log.segments.active:
+    if (segment := log.segments.containing(first_batch_offset(log, Offset(offset)))) is not log.segments.active:
         end_offset = min(end_offset, log.segments.end_of(segment))
 
     def read_again(position: int, size: int) -> bytes:

@@ -22,6 +22,7 @@ from ...transport.cancellation import end_tasks
 from ...transport.node_network import NodeNetwork
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
+from ..bucket.downloading import Downloading
 from ..bucket.downloads import Downloads
 from ..bucket.history import History
 from ..bucket.objects import blocks_of
@@ -186,9 +187,11 @@ class Tiering:
             self._start(uploader, uploader.run)
         if leader.wants_producers:
             self._start(leader, uploader.prepare_producers)
-        if (start := min(partition.start_offset, partition.high_watermark)) > partition.log.log_start_offset:
+        log = partition.log  # what no replica has intact is read from the bucket
+        lost = [each.end_offset for each in log.damage.unrepairable if each.end_offset <= log.uploaded_below]
+        if (start := min(max([partition.start_offset, *lost]), partition.high_watermark)) > log.log_start_offset:
             try:
-                leader.advance_log_start_to(start)
+                leader.advance_log_start_to(Offset(start))
             except KafkaStorageError as error:
                 partition.suspend(error)
 
@@ -263,6 +266,9 @@ class Tiering:
     def _report_damage(self, partition: Partition, history: History) -> None:
         name, record, problems = partition.log.topic_partition, partition.remote, self._partitions.problems
         end_offset: int = partition.log.log_start_offset
+        if history.damaged or history.list_error is not None:  # another leader may have repaired or deleted that
+            with suppress(Downloading, BucketError):
+                history.object_list()
         if history.known_list is None and isinstance(history.list_error, UnreadableObjectError):
             first_offset, reason = record.start_offset, f"Its list of objects cannot be read: {history.list_error}"
         elif history.damaged:

@@ -150,12 +150,17 @@ class Uploader:
             while True:
                 async with self._host.large_uploads if self._is_large() else self._host.small_uploads:
                     self._check()
-                    old = self.partition.remote
+                    old, stable_offset = self.partition.remote, self.partition.last_stable_offset
                     new = await self._next_record(old)
                 if new is None:
                     break
+                if new.is_tiered and self._log.flusher.recovery_point < new.end_offset:
+                    await self._log.flush()  # a log that ends before the bucket starts over, and forgets its producers
                 if error_code := await self._host.commit(self.partition, self.leader, old, new):
                     raise LogChangedError(f"the controllers have answered {error_code.name}")
+                if old.end_offset < new.end_offset >= stable_offset:
+                    self._waiting_since_ms = self.behind_since_ms = None
+                    self.is_flush_wanted = False
             self.error, self._failures, self.is_review_due = "", 0, False
         except KafkaError as error:
             if isinstance(error, KafkaStorageError) and self.partition.leader is self.leader:
@@ -192,7 +197,7 @@ class Uploader:
         if objects is None or len(kept) < len(objects) or not partition.continues_bucket:
             return await self._copy_again(old, kept)
         if partition.config.tiered and not old.is_tiered:
-            new = self._record(old, objects, max(old.start_offset, log.log_start_offset))
+            new = self._record(old, objects, max(start, old.start_offset))
             new.is_tiered = True
             return new
         if old.is_tiered and self.is_review_due:
@@ -224,7 +229,7 @@ class Uploader:
     def _usable(self, objects: list[RemoteObject], start: int) -> list[RemoteObject]:
         """Returns the first objects, up to one that must be uploaded again."""
         partition, log = self.partition, self._log
-        if not objects or partition.config.remote_log_copy_disable:
+        if not objects or (partition.config.remote_log_copy_disable and partition.continues_bucket):
             return objects
         if partition.config.compacted:
             # Without a tombstone that the disk has dropped, a restore would bring its key back.
@@ -245,10 +250,9 @@ class Uploader:
         log, stable_offset = self._log, self.partition.last_stable_offset
         if stable_offset < max(log.state.removed_below, old.end_offset if self.partition.continues_bucket else 0):
             raise LogChangedError("the high watermark has not reached the end of the bucket yet")
-        if kept and end_of(kept[-1]) >= max(log.log_start_offset, log.state.removed_below):
+        if old.is_tiered or (kept and end_of(kept[-1]) >= max(log.log_start_offset, log.state.removed_below)):
             return await self._copy(old, kept, old.start_offset, up_to=stable_offset)
-        start = max(old.start_offset, log.log_start_offset) if old.is_tiered else log.log_start_offset
-        return await self._copy(old, [], start, up_to=stable_offset)
+        return await self._copy(old, [], log.log_start_offset, up_to=stable_offset)
 
     async def _copy(
         self, old: RemoteLogRecord, earlier: list[RemoteObject], start: int, *, up_to: int | None = None
@@ -281,9 +285,6 @@ class Uploader:
             offset, self.leader.uploaded_producers = writer.end_offset, (writer.end_offset, snapshot)
             if offset >= (up_to or 0):
                 break
-        if offset >= stable_offset:
-            self._waiting_since_ms = self.behind_since_ms = None
-            self.is_flush_wanted = False
         return self._record(old, objects, start)
 
     async def _producers_at(self, offset: int) -> ProducerStates:

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
+from unittest.mock import patch
 
 import pytest
+from klamm.broker.bucket.object_list import read_unlisted_footer
 from klamm.broker.bucket.objects import Name
+from klamm.broker.bucket.store import DamagedObjectError, Listed
 from klamm.broker.replication.partition import Partition
+from klamm.broker.tiering.tiering import Tiering
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, NewTopic
 from klamm.client.operations.verify.cluster import verify
-from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurationError
+from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurationError, KafkaError
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems import is_fault
 from klamm.proto.problems_pb2 import ProblemKind
@@ -20,6 +24,7 @@ from simulator.worlds.cluster import BrokerNode, ClusterWorld, simulate
 
 T: Final = TopicPartition("t", 0)
 TIERED: Final = {"remote.storage.enable": "true", "local.retention.bytes": "1000", "segment.bytes": "1000"}
+KEPT: Final = {**TIERED, "local.retention.bytes": "-1"}
 BUCKET: Final = {"remote.log.storage.url": "file:///bucket", "log.retention.check.interval.ms": "1000"}
 
 
@@ -93,6 +98,10 @@ class Tiered:
     async def configure(self, settings: dict[str, str | None]) -> None:
         await self.admin.alter_configs([ConfigResource("topic", "t", settings)])
         await asyncio.sleep(5)
+
+    def damage_batch(self, node: BrokerNode, offset: int) -> None:
+        path = self.replica(node).log.segments.containing(offset).path
+        node.disk.flip_bit(path, 8 * node.disk.contents()[path].index(b"%0100d" % offset))
 
     async def change_leader(self) -> None:
         node = self.leader_node
@@ -203,7 +212,7 @@ def test_a_damaged_object_is_uploaded_again_while_the_disk_has_its_records() -> 
         await asyncio.sleep(10)
         assert it.leader.log.log_start_offset == 12 and await it.read() == list(range(12))
 
-    with_topic(scenario, {**TIERED, "local.retention.bytes": "-1"}, brokers=1)
+    with_topic(scenario, KEPT, brokers=1)
 
 
 def test_retention_counts_both_tiers_once_and_turning_it_off_drops_the_history() -> None:
@@ -243,15 +252,17 @@ def test_a_new_replica_skips_the_history_and_knows_its_producers() -> None:
         async with it.consumer() as consumer:
             assert [(await consumer.getone()).offset for _ in range(60)] == list(range(60))
 
-    with_topic(scenario, {**TIERED, "local.retention.bytes": "-1"}, brokers=1)
+    with_topic(scenario, KEPT, brokers=1)
 
 
 def test_a_leader_that_has_lost_uploaded_records_goes_on_after_them() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(20)
         await it.configure({"segment.ms": "1000"})
-        node = it.leader_node
+        node, path = it.leader_node, it.leader.log.segments.active.path
         node.cut_power()
+        assert b"%0100d" % 19 in node.disk.contents()[path], "a retry of an uploaded batch would be written twice"
+        node.disk.overwrite(path, b"")
         node.start()
         await asyncio.sleep(30)
         await it.write(1)
@@ -306,3 +317,83 @@ def test_replicas_that_begin_at_different_offsets_are_equal() -> None:
         assert await it.admin.describe_tiers([T]) == {T: (0, local_start, record.end_offset, record.size_bytes)}
 
     with_topic(scenario)
+
+
+@pytest.mark.parametrize("hides_epoch", [False, True])
+def test_a_sole_replica_reads_from_the_bucket_what_is_damaged_on_its_disk(hides_epoch: bool) -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(2, settles=False)
+        await it.change_leader()
+        await it.write(1, settles=False)
+        await it.configure({"segment.ms": "1000"})
+        await it.configure({"segment.ms": None})
+        await it.write(2, settles=False)
+        node, folder = it.leader_node, it.leader.log.directory
+        assert (it.leader.log.log_start_offset, it.leader.remote.end_offset) == (0, 3)
+        it.damage_batch(node, 2)
+        node.kill()
+        if hides_epoch:  # the log then seems to differ from the bucket
+            node.disk.overwrite(f"{folder}/leader-epoch-checkpoint", None)
+        node.start()
+        await asyncio.sleep(10)
+        await it.write(10)
+        assert await it.read() == list(range(15)) and it.leader.remote.end_offset > 9 and not it.problems()
+
+    with_topic(scenario, KEPT, brokers=1)
+
+
+def test_b11_uploads_that_are_never_committed_are_reported() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(1)
+        with patch.object(Tiering, "commit", return_value=ErrorCode.INVALID_REQUEST):
+            await it.configure({"segment.ms": "1000"})
+            await asyncio.sleep(45)
+            assert it.problems() == {ProblemKind.UPLOADS_BEHIND}
+
+    with_topic(scenario, brokers=1)
+
+
+def test_b11_a_former_leader_does_not_report_an_object_that_was_replaced() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(30)
+        node, key = it.leader_node, it.object_keys()[0]
+        del it.world.bucket.objects[key]
+        with suppress(KafkaError):
+            await it.read()
+        await asyncio.sleep(2)
+        assert it.problems() == {ProblemKind.BUCKET_DAMAGED}
+        node.pause()
+        await asyncio.sleep(10)
+        await it.write(30)
+        await it.admin.delete_records({T: 10})
+        node.resume()
+        await asyncio.sleep(10)
+        assert not it.problems()
+
+    with_topic(scenario)
+
+
+def test_b1_a_recovery_adopts_no_upload_that_was_stored_damaged() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(12)
+        objects, key = it.world.bucket.objects, it.object_keys()[0]
+        objects[key] = b"?" + objects[key][1:]
+        with pytest.raises(DamagedObjectError):
+            await read_unlisted_footer(it.world.bucket, Listed(key, len(objects[key])))
+
+    with_topic(scenario, brokers=1)
+
+
+def test_b1_a_repair_keeps_the_history_of_a_topic_that_was_once_compacted() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(30)
+        await it.configure({"local.retention.bytes": "-1"})
+        await it.write(20)
+        it.leader.log.state.note_removed(it.leader.remote.end_offset)
+        key, history = it.object_keys()[-1], it.leader.history
+        assert history is not None
+        history.damaged[next(each for each in history.object_list().blocks_from(0) if each.key == key)] = "lost"
+        await asyncio.sleep(5)
+        assert it.leader.remote.newest[-1].key != key and await it.read() == list(range(50))
+
+    with_topic(scenario, brokers=1)
