@@ -13,11 +13,12 @@ RULES_PAGE = TESTS / "RULES.md"
 LEARNERS_PAGE = TESTS.parent / "docs" / "internals" / "rules.md"
 RULES = [*map(str, range(1, 49)), *(f"T{number}" for number in range(1, 39)), *(f"K{number}" for number in range(1, 8))]
 RULES += [f"S{number}" for number in range(1, 10)] + [f"D{number}" for number in range(1, 6)]
-"""T is about transactions, K about the groups of Kafka Streams, S about share groups, and D about delays."""
+RULES += [f"B{number}" for number in range(1, 13)]
+"""T is about transactions, K about streams groups, S about share groups, D about delays, and B about the bucket."""
 
 _TEST = re.compile(r"^ *(?:async )?def (test_\w+)", re.MULTILINE)
 _NUMBERS = re.compile(r"rule_(\d+(?:_(?:and_)?\d+)*)_")
-_LETTERED = re.compile(r"test_([tksd]\d+(?:_(?:and_)?[tksd]\d+)*)_")
+_LETTERED = re.compile(r"test_([tksdb]\d+(?:_(?:and_)?[tksdb]\d+)*)_")
 _SECTION = re.compile(r"^### Rule (\w+)\n(.*?)(?=^#|\Z)", re.MULTILINE | re.DOTALL)
 
 

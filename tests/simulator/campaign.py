@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from simulator.run import run_plan
 from simulator.schedule import draw_mixed
 from simulator.shrink import kind_of, shrink
-from simulator.worlds import copies, delays, shares, streams_group
+from simulator.worlds import bucket, copies, delays, shares, streams_group
 from simulator.worlds.transactions import play
 
 FOLDER: Final = Path(__file__).parents[2] / "build" / "simulator"
@@ -31,6 +31,7 @@ GROUP_WORLDS: Final[dict[str, Callable[[int], Any]]] = {
     "share": shares.play,
     "delays": delays.play,
     "copies": copies.play,
+    "bucket": bucket.play,
 }
 """Each plays a seed, and returns a world with `story`, `fault_count` and `now_ms`. An error has the story as a note."""
 

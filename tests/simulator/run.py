@@ -70,6 +70,8 @@ class Run:
         world.network.delays_ms, world.network.between_nodes_ms = plan.delays_ms, plan.between_nodes_ms
         world.broker_properties |= plan.broker_settings
         world.controller_settings |= plan.controller_settings
+        if plan.has_bucket:
+            world.bucket.misbehave()
         if plan.has_rights:
             self.oracles.watch_access()
         if plan.has_damage:

@@ -137,6 +137,9 @@ DAMAGED: Final = 0.4
 """The share of runs with damage (`damage/scripts.py`), also drawn independently."""
 BLACKOUTS: Final = 0.03
 """The share of runs in which all machines lose power, and nothing else happens; also drawn independently."""
+BUCKETS: Final = 0.15
+"""The share of runs with a bucket, also drawn independently."""
+BUCKET_SETTINGS: Final = {"remote.log.storage.url": "file:///bucket", "remote.log.manager.task.interval.ms": "200"}
 TWO_DISKS: Final = 0.2
 """The share of the runs without damage in which brokers have two log directories."""
 SLOW_LINKS: Final = 0.06
@@ -187,6 +190,10 @@ class Plan:
     def has_rights(self) -> bool:
         """True if the brokers ask what each client may do."""
         return AUTHORIZER.items() <= self.broker_settings.items()
+
+    @property
+    def has_bucket(self) -> bool:
+        return BUCKET_SETTINGS.items() <= self.broker_settings.items()
 
     @property
     def has_throttles(self) -> bool:
@@ -260,6 +267,11 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
 def draw_mixed(seed: int, kinds: tuple[str, ...] | None = None) -> Plan:
     """The plan of a seed in a campaign. It has damage of these `kinds`; if they are None, a share of all seeds has
     damage of any kind."""
+    plan = _draw_mixed(seed, kinds)
+    return with_bucket(plan) if kinds is None and Random(f"{seed} has a bucket").random() < BUCKETS else plan
+
+
+def _draw_mixed(seed: int, kinds: tuple[str, ...] | None) -> Plan:
     if kinds is None and Random(f"{seed} blackout").random() < BLACKOUTS:
         kinds = (scripts.BLACKOUT,)
     elif kinds is None:
@@ -286,6 +298,11 @@ def with_slow_links(plan: Plan, round_trip_ms: int) -> Plan:
         broker_settings=brokers,
         controller_settings={**controllers, **SLOW_LINK_SETTINGS[round_trip_ms]},
     )
+
+
+def with_bucket(plan: Plan) -> Plan:
+    """Has all topics copied to a bucket with faults. None is tiered: the oracles take the disks for the only copies."""
+    return replace(plan, broker_settings={**plan.broker_settings, **BUCKET_SETTINGS})
 
 
 def with_two_disks(plan: Plan) -> Plan:

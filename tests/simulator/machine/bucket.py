@@ -56,7 +56,7 @@ class SimulatedBucket:
 
     def _garble(self, data: bytes) -> bytes:
         position = self.random.randrange(len(data) or 1)
-        if not data or self.random.random() < 0.4:
+        if not data or (position and self.random.random() < 0.4):
             return data[:position]
         return data[:position] + bytes([data[position] ^ 1 << self.random.randrange(8)]) + data[position + 1 :]
 

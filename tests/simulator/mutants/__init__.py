@@ -6,6 +6,7 @@ from typing import Final
 
 from simulator.mutants import (
     access,
+    bucket,
     clients,
     clocks,
     controller,
@@ -47,6 +48,7 @@ MUTANTS: Final[tuple[Mutant, ...]] = (
     *shares.MUTANTS,
     *delays.MUTANTS,
     *copies.MUTANTS,
+    *bucket.MUTANTS,
     *access.MUTANTS,
     *clocks.MUTANTS,
     *status.MUTANTS,

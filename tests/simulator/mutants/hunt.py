@@ -73,12 +73,12 @@ def _play(seed: int) -> BaseException | None:
     return None
 
 
-def _share(seed: int, world: str = "share") -> BaseException | None:
+def _share(seed: int, world: str = "share", count: int = _HISTORIES) -> BaseException | None:
     """Several short histories of a share group."""
     from simulator.campaign import GROUP_WORLDS
 
     play = GROUP_WORLDS[world]
-    for history in range(seed * _HISTORIES, (seed + 1) * _HISTORIES):
+    for history in range(seed * count, (seed + 1) * count):
         try:
             play(history)
         except Exception as error:  # noqa: BLE001 - any error is an outcome
@@ -142,6 +142,7 @@ def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] 
             worlds = {"transactions": _play, "shares": _share, "streams": _stream}
             worlds["delays"] = lambda seed: _share(seed, "delays")
             worlds["copies"] = lambda seed: _share(seed, "copies")
+            worlds["bucket"] = lambda seed: _share(seed, "bucket", 1)
             worlds |= {"quorum": _change_quorum, "recovery": _recover, "power": _cut_power}
             error = _run(seed, mutant) if mutant.world == "cluster" else worlds[mutant.world](seed)
     except Endless:

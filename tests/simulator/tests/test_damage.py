@@ -11,7 +11,7 @@ from simulator.damage.faults import DAMAGE_FAULTS
 from simulator.damage.scripts import BLACKOUT, KINDS, draw_script
 from simulator.oracles.sight import replicas
 from simulator.run import run_script
-from simulator.schedule import SLOW_LINK_SETTINGS, draw, draw_mixed, with_slow_links, with_two_disks
+from simulator.schedule import SLOW_LINK_SETTINGS, draw, draw_mixed, with_bucket, with_slow_links, with_two_disks
 from simulator.worlds.cluster import ClusterWorld
 
 
@@ -90,7 +90,8 @@ def test_damage_changes_no_run_without_it() -> None:
     plans = {seed: draw_mixed(seed) for seed in range(100)}
     for seed, plan in plans.items():
         slow = (with_slow_links(draw(seed), round_trip_ms) for round_trip_ms in SLOW_LINK_SETTINGS)
-        assert plan.has_damage or plan in (draw(seed), with_two_disks(draw(seed)), *slow)
+        plans_without = (draw(seed), with_two_disks(draw(seed)), *slow)
+        assert plan.has_damage or plan in (*plans_without, *map(with_bucket, plans_without))
 
 
 def test_the_scripts_use_every_fault_of_damage() -> None:

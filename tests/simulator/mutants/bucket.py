@@ -1,0 +1,166 @@
+"""Bugs in tiered topics and in the copy that a bucket has. They are hunted in the world with a bucket."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from klamm.broker.bucket.downloads import Downloads
+from klamm.broker.bucket.history import History
+from klamm.broker.log import log_retention
+from klamm.broker.replication.partition import Partition
+from klamm.broker.tiering import sweep
+from klamm.broker.tiering.tiering import Tiering
+from klamm.broker.tiering.uploader import Uploader
+from simulator.mutants.mutant import Change, Mutant, rewrite
+from simulator.oracles.breach import Rule
+
+
+def _mutant(name: str, does: str, breaks: str, rule: Rule, *changes: Change) -> Mutant:
+    return Mutant(name, does, breaks, (rule,), changes, world="bucket")
+
+
+MUTANTS: Final = (
+    _mutant(
+        "local_retention_ignores_the_bucket",
+        "A disk drops what local retention allows, whether or not it was uploaded.",
+        "An outage of the bucket loses records.",
+        "B1",
+        rewrite(log_retention, "_count_deletable", ("if log.config.is_tiered:", "if False:")),
+    ),
+    _mutant(
+        "upload_is_not_read_back",
+        "A leader lists an object as soon as its put has succeeded.",
+        "Some S3 servers store what was damaged on its way.",
+        "B1",
+        rewrite(Uploader, "_copy", ("await host.bucket.get(writer.entry.key) != writer.data", "False")),
+    ),
+    _mutant(
+        "upload_begins_at_its_segment",
+        "An upload begins with its segment, though an earlier object has a part of that.",
+        "KAFKA-15168: objects overlap.",
+        "B2",
+        rewrite(
+            Uploader,
+            "_copy",
+            ("end_of(objects[-1]) if objects", "log.segments.containing(end_of(objects[-1])).base_offset if objects"),
+        ),
+    ),
+    _mutant(
+        "unclean_leader_ignores_the_bucket",
+        "A leader whose log ends before the bucket's goes on from there.",
+        "Offsets that are in the bucket are given to other records.",
+        "B2",
+        rewrite(Partition, "_begin_leadership", ("self._start_where_bucket_ends()", "pass")),
+    ),
+    _mutant(
+        "retry_keeps_the_name",
+        "An object's name has no random part.",
+        "A put without an answer may arrive after its retry.",
+        "B3",
+        rewrite(Uploader, "_copy", ("os.urandom(8)", "bytes(8)")),
+    ),
+    _mutant(
+        "retention_counts_twice",
+        "retention.bytes counts what is in the bucket and on the disk twice.",
+        "KAFKA-20732: live records are deleted from both tiers.",
+        "B4",
+        rewrite(
+            Uploader,
+            "_next_record",
+            ("self.rest_on_disk()", "[*self.rest_on_disk(), SegmentAge(2**62, log.size_bytes, -1, 0)]"),
+        ),
+    ),
+    _mutant(
+        "start_is_not_committed",
+        "DeleteRecords moves only the start of the disks.",
+        "KAFKA-15351: the deleted records can still be read from the bucket.",
+        "B5",
+        rewrite(Tiering, "_commit_start", ("starting_at(old, offset)", "starting_at(old, 0)")),
+    ),
+    _mutant(
+        "sweep_takes_uploads_under_way",
+        "A sweep deletes every object that is not listed, whatever its generation.",
+        "The commit that lists it may be on its way.",
+        "B5",
+        rewrite(sweep, "_settled", ("name.generation <= horizon.remote_log(name.partition).generation", "True")),
+    ),
+    _mutant(
+        "sweep_forgets_deleted_topics",
+        "A sweep looks only at the topics that exist.",
+        "KAFKA-16511: the objects of a deleted topic stay for ever.",
+        "B6",
+        rewrite(sweep, "_settled", ("horizon.was_deleted(name.partition.topic_id)", "False")),
+    ),
+    _mutant(
+        "aborts_end_with_their_block",
+        "A read from the bucket names only the aborted transactions whose markers it returns.",
+        "redpanda#7819: consumers with read_committed get aborted records.",
+        "B7",
+        rewrite(
+            History,
+            "read",
+            ("aborts.marker_offsets[index] >= offset", "offset <= aborts.marker_offsets[index] < next_offset"),
+        ),
+    ),
+    _mutant(
+        "damaged_block_is_skipped",
+        "A read goes on with the next block if one is damaged.",
+        "Apache Kafka: records are skipped without an error.",
+        "B8",
+        rewrite(
+            History,
+            "read",
+            (
+                "self.object_list().blocks_from(offset)",
+                "(it for it in self.object_list().blocks_from(offset) if it not in self.damaged)",
+            ),
+        ),
+    ),
+    _mutant(
+        "new_replica_waits_for_the_bucket",
+        "A leader takes the producers' state for a new follower from the bucket.",
+        "KAFKA-19599: an outage of the bucket keeps replicas out of sync.",
+        "B9",
+        rewrite(
+            Uploader,
+            "prepare_producers",
+            ("try:", "try:\n        await self._host.bucket.get(self.partition.remote.newest[-1].key)"),
+        ),
+        rewrite(Uploader, "_copy", ("writer.end_offset, (writer.end_offset, snapshot)", "writer.end_offset, None")),
+    ),
+    _mutant(
+        "awaited_downloads_have_no_limit",
+        "Only reading ahead keeps to the memory of the downloads.",
+        "KAFKA-19763: many readers of the history use up a broker's memory.",
+        "B10",
+        rewrite(Downloads, "_take_memory", ("(self.held_bytes or not is_awaited)", "not is_awaited")),
+    ),
+    _mutant(
+        "failed_upload_is_final",
+        "A leader does not try again after three failures.",
+        "redpanda#8959: the disks fill after the bucket has come back.",
+        "B11",
+        rewrite(Uploader, "has_work", ("now_ms < self._retry_ms", "now_ms < self._retry_ms or self._failures > 2")),
+    ),
+    _mutant(
+        "failing_uploads_pass_for_slow",
+        "Uploads that fail are reported no sooner than slow ones.",
+        "The status is healthy while the disks fill.",
+        "B11",
+        rewrite(Tiering, "_report_backlog", ("(BEHIND_MS_MAX if each.error else SLOW_MS_MAX)", "SLOW_MS_MAX")),
+    ),
+    _mutant(
+        "metadata_list_all_objects",
+        "A partition's record names all of its objects.",
+        "KAFKA-20033: the metadata grow with the history.",
+        "B12",
+        rewrite(Uploader, "_record", ("kept[-2:]", "kept")),
+    ),
+    _mutant(
+        "new_replica_lacks_the_producers",
+        "A follower skips the history without the state of its producers.",
+        "As the leader, it writes a retried batch twice.",
+        17,
+        rewrite(Partition, "_take_producers", ("log.take_producers(data.producers)", "pass")),
+    ),
+)

@@ -1,0 +1,12 @@
+"""A cluster with a bucket keeps its rules under random faults. `make simulate` runs many more histories."""
+
+from __future__ import annotations
+
+import pytest
+from simulator.worlds.bucket import play
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.parametrize("seed", range(12))
+def test_b1_b2_b3_b4_b5_b6_b7_b8_b9_b10_b11_and_b12_hold_whatever_fails(seed: int) -> None:
+    assert play(seed).oracle.seen["commits"]
