@@ -103,7 +103,7 @@ class S3Server:
         """Returns once it stores objects. After `kill`, it comes back at the same port with the same objects."""
         assert self._process is None
         with (self.folder / "log.txt").open("ab") as log:
-            # SeaweedFS takes its keys from these. By default it makes seven volumes, and stalls 15 s after the first.
+            # SeaweedFS takes its keys from these. By default it makes seven volumes, and a put may wait 13 s for them.
             variables = {**self.environment, "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
             self._process = subprocess.Popen(self._command(), cwd=self.folder, env=variables, stdout=log, stderr=log)
         self._wait_until(self._listens)
@@ -221,10 +221,10 @@ SERVERS: Final[dict[str, type[S3Server]]] = {"garage": Garage, "seaweedfs": Seaw
 
 
 @contextmanager
-def running(name: str, folder: Path) -> Iterator[S3Server]:
+def running(kind: str | type[S3Server], folder: Path) -> Iterator[S3Server]:
     """Starts one of `SERVERS`, and kills it at the end. Skips the test if it is not available."""
     try:
-        server = SERVERS[name](folder)
+        server = (SERVERS[kind] if isinstance(kind, str) else kind)(folder)
     except NoS3ServersError as error:
         pytest.skip(str(error))
     try:

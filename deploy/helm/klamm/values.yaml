@@ -23,6 +23,8 @@ settings: {}
 #  config.providers.secret.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
 #  ssl.keystore.password: ${secret:/etc/kafka/secrets:keystore-password}
 
+# For a bucket with tiered topics and backups, see ../bucket-example/values.yaml.
+
 storage:
   size: 20Gi
   className: "" # the default one

@@ -30,6 +30,7 @@ kubectl() {
   made=$((made + 1))
   case "$1 $2" in
     "apply -k") command kubectl kustomize "$3" > "$made.yaml" ;;
+    "apply -f") cp "$3" "$made.yaml" ;;
     "create secret") command kubectl "$@" --dry-run=client --output=yaml > "$made.yaml" ;;
     "rollout status") echo "$3" ;;
     *) false ;;
@@ -64,6 +65,18 @@ def test_the_chart_takes_the_secret_with_own_certificates(tmp_path: Path) -> Non
     assert set(secret["data"]) == {"ca.pem", "events-0.pem", "events-1.pem", "events-2.pem"}
     volumes = the_one(chart, "StatefulSet")["spec"]["template"]["spec"]["volumes"]
     assert secret["metadata"]["name"] in [each["secret"]["secretName"] for each in volumes if "secret" in each]
+
+
+@needs_helm
+def test_the_nodes_and_the_s3_server_find_their_files_in_the_secrets(tmp_path: Path) -> None:
+    ([keys], [certificate], s3, chart), _ = sent_by(sample("helm-bucket"), tmp_path)
+    files = {each["metadata"]["name"]: each["data"] for each in (keys, certificate)}
+    for manifests, text in ((s3, str(s3)), (chart, config_map(chart, "events-settings")["events-0"])):
+        pod = the_one(manifests, "StatefulSet")["spec"]["template"]["spec"]
+        secrets = {each["name"]: files[each["secret"]["secretName"]] for each in pod["volumes"] if "secret" in each}
+        mounts = pod["containers"][0]["volumeMounts"]
+        present = {f"{each['mountPath']}/{name}" for each in mounts for name in secrets.get(each["name"], ())}
+        assert set() < set(re.findall(r"/etc/(?:bucket|s3|kafka/secrets)/[\w.]+", text)) <= present
 
 
 def test_recover_has_the_options_of_the_page(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

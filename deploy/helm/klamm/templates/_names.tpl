@@ -73,7 +73,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- /* Without the placeholders of config providers, which only say where a secret is. */ -}}
 {{- $text := regexReplaceAll `\$\{[^}:]*:[^}]*\}` (toString $value) "" | trim -}}
 {{- $isSecret := regexMatch `(?i)(password|secret|[.]key)$` $key -}}
-{{- $hasSecret := regexMatch `(?i)PRIVATE KEY|://[^\s/@]+@|(password|secret|\buser_[^\s=]*)["']?\s*=\s*["']?[^\s"';]` $text -}}
+{{- $hasSecret := regexMatch `(?i)PRIVATE KEY|://\S+@|://\S+\?\S+=|(password|secret|\buser_[^\s=]*)["']?\s*=\s*["']?[^\s"';]` $text -}}
 {{- if or (and $isSecret $text) $hasSecret -}}
 {{- fail (printf "settings: %s has a secret, which a ConfigMap would show to others; put it into the secret that extraSecretName names, and refer to it with a config provider, as values.yaml shows" $key) -}}
 {{- end -}}

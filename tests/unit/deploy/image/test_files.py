@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import yaml
 from harness.repository import ROOT
+from harness.samples import sample
 from klamm.deploy.image import certificates
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.node.config import CombinedConfig
@@ -29,7 +30,7 @@ def config_of(variables: Mapping[str, str]) -> CombinedConfig:
 def services(file: str) -> dict[str, Any]:
     """Those that are nodes."""
     found = yaml.safe_load((DEPLOY / "compose" / file).read_text())["services"]
-    return {name: service for name, service in found.items() if name not in ("certificates", "console", "registry")}
+    return {name: service for name, service in found.items() if name.startswith("klamm")}
 
 
 def make_certificates(folder: Path) -> None:
@@ -40,7 +41,7 @@ def make_certificates(folder: Path) -> None:
     assert certificates.main([*service["command"].split()[3:], f"--folder={folder}", f"--owner={os.getuid()}"]) == 0
 
 
-@pytest.mark.parametrize("file", ["one-node.yaml", "three-nodes.yaml"])
+@pytest.mark.parametrize("file", ["one-node.yaml", "three-nodes.yaml", "bucket.yaml"])
 def test_nodes_are_closed_and_ports_advertised_for_localhost_are_published(file: str, tmp_path: Path) -> None:
     make_certificates(tmp_path)
     voters = set()
@@ -71,6 +72,18 @@ def test_each_node_of_three_mounts_its_own_key_alone() -> None:
         mounted = [made[volume.split(":")[0]] for volume in service.get("volumes", ()) if volume.split(":")[0] in made]
         is_node = name not in ("console", "registry")
         assert mounted == ([f"/certificates/{service['environment']['KAFKA_NODE_ID']}"] if is_node else [])
+
+
+def test_only_the_node_reaches_the_bucket_and_neither_gets_the_others_secrets() -> None:
+    file = yaml.safe_load((DEPLOY / "compose" / "bucket.yaml").read_text())
+    s3, node = file["services"]["s3"], file["services"]["klamm"]
+    assert "ports" not in s3 and all(file["networks"][each]["internal"] for each in s3["networks"])
+    assert [[each.partition(":")[0] for each in it["volumes"]] for it in (s3, node)] == [
+        ["objects", "keys", "s3-certificate"],
+        ["data", "keys"],
+    ]
+    commands = [line.partition("deploy/compose/bucket.yaml ")[2] for line in sample("compose-bucket").splitlines()]
+    assert commands == ["up --detach", "exec klamm klamm status --wait"]
 
 
 def test_the_scripts_of_the_image_need_no_bash() -> None:

@@ -133,3 +133,9 @@ def test_the_chart_writes_no_secret_into_a_config_map(name: str, value: str) -> 
     provided = value.format("${secret:/etc/kafka/secrets:name}")
     manifests = chart_manifests(settings={name: provided, "num.partitions": 3})
     assert f"{name}={provided}" in config_map(manifests, "events-settings")["events-0"].splitlines()
+
+
+@pytest.mark.parametrize("url", ["s3://id:mar/ker@bucket", "az://container?sig=marker"])
+def test_the_chart_refuses_a_bucket_url_with_a_key(url: str) -> None:
+    with pytest.raises(ValueError, match="extraSecretName"):
+        chart_manifests(settings={"remote.log.storage.url": url})
