@@ -11,8 +11,10 @@ from pathlib import Path
 
 import pytest
 import yaml
+from harness.free_ports import free_range
 from harness.repository import ROOT
 from harness.s3_servers import SERVERS, S3Server, SeaweedFs, running, store_with
+from harness.waiting import wait_for
 from klamm.broker.bucket.store import BucketError, MissingObjectError, Store
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer
 from klamm.deploy.image.environment import node_settings
@@ -165,3 +167,29 @@ def test_the_scripts_of_the_container_examples_start_a_server_that_needs_the_key
         anonymous = store_with(server.settings() | {"remote.log.storage.credentials.location": str(keys)})
         with pytest.raises(BucketError, match="403"):
             asyncio.run(anonymous.get("ready"))
+
+
+@pytest.mark.full
+def test_each_worker_of_a_combined_node_uploads_its_partitions(tmp_path: Path) -> None:
+    port = free_range(6)
+    (bucket := tmp_path / "bucket").mkdir()
+    (config := tmp_path / "node.properties").write_text(
+        f"node.id=1\nnum.workers=2\ncontroller.quorum.voters=1@127.0.0.1:{port}\nhttp.listener=none\n"
+        f"listeners=CONTROLLER://127.0.0.1:{port},GRPC://127.0.0.1:{port + 2}\n"
+        f"log.dirs={tmp_path}/data\nmetadata.log.dir={tmp_path}/metadata\nremote.log.storage.url={bucket.as_uri()}\n"
+    )
+    command = [sys.executable, "-P", "-m", "klamm.deploy.node", "--config", str(config), "--new-quorum"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL) as node:
+        try:
+            wait_for(lambda: any(bucket.glob("*/rounds/*")) or node.poll() is not None, timeout_s=90)
+            servers = f"127.0.0.1:{port + 2}"
+            with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
+                wait_for(lambda: [each.fenced for each in admin.describe_cluster().brokers] == [False, False])
+                tiered = {"remote.storage.enable": "true", "segment.bytes": str(1 << 20)}
+                admin.create_topics([NewTopic("t", -1, -1, {0: [1], 1: [1001]}, tiered)])
+                for partition in (0, 0, 1, 1):
+                    producer.send("t", os.urandom(600_000), partition=partition).get()
+                wait_for(lambda: {path.parent.name for path in bucket.glob("*/logs/*/*/*")} == {"0", "1"})
+        finally:
+            node.terminate()
+    assert node.returncode == 0
