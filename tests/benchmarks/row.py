@@ -54,12 +54,14 @@ class Side:
     """The Python that imports this build, or None for Apache Kafka."""
     settings: Mapping[str, str] = field(default_factory=dict)
 
-    def start_cluster(self, brokers: int, *, over_tls: bool = False) -> Work:
+    def start_cluster(self, brokers: int, *, over_tls: bool = False, settings: Mapping[str, str] | None = None) -> Work:
         """Starts a new cluster, and returns when it has acknowledged a record. The caller must close it."""
         if self.python is None:
-            work = Work(self, ApacheKafka(brokers, over_tls=over_tls))
+            work = Work(self, ApacheKafka(brokers, over_tls=over_tls, settings=settings))
         else:
-            work = Work(self, KlammCluster(self.python, brokers, self.settings, over_tls=over_tls))
+            work = Work(
+                self, KlammCluster(self.python, brokers, {**self.settings, **(settings or {})}, over_tls=over_tls)
+            )
         try:
             began = time.monotonic()
             work.cluster.start()

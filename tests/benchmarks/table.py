@@ -10,6 +10,7 @@ from typing import Final
 
 from benchmarks.row import Row
 from benchmarks.rows import (
+    bucket,
     costs,
     django,
     dramatiq,
@@ -65,6 +66,13 @@ SCALING: Final = (
     _klamm_only("groups", "the cost of up to 5,000 groups", scaling.groups, 0),
     _klamm_only("brokers", "the cost of up to 24 brokers", scaling.brokers, 0),
 )
+BUCKET: Final = (
+    Row("catch-up", "consume from a bucket that takes 200 ms a call", bucket.catch_up, 0),
+    _klamm_only("bucket-read", "a read from the bucket, against one from the disk", bucket.read_cost, 0),
+    _klamm_only("bucket-replica", "replace a replica, with a bucket and without", bucket.replace_replica, 0),
+    _klamm_only("bucket-producer", "Kafka's producer tool, with a bucket and without", bucket.producer_cost, 0),
+    _klamm_only("bucket-commit", "a transaction's commit, with a bucket and without", bucket.commit_latency, 0),
+)
 ROWS: Final = (
     *COMPARISON,
     *SHARE,
@@ -75,6 +83,7 @@ ROWS: Final = (
     _klamm_only("migrate", "klamm migrate beside MirrorMaker 2", migration.beside_mirror_maker, 1, alone=True),
     _klamm_only("registry", "a new cluster with a schema registry", registry.first_schema, 0),
     _klamm_only("schemas", "a registry with 10,000 schemas", registry.many_schemas, 0),
+    *BUCKET,
     *COSTS,
     *SCALING,
 )
@@ -83,6 +92,12 @@ SETS: Final = {
     "quick": ("start", "memory", "produce", "consume", "produce-replicated", "requests", "sdk"),
     **{
         name: tuple(row.key for row in rows)
-        for name, rows in {"comparison": COMPARISON, "share": SHARE, "costs": COSTS, "scaling": SCALING}.items()
+        for name, rows in {
+            "comparison": COMPARISON,
+            "share": SHARE,
+            "bucket": BUCKET,
+            "costs": COSTS,
+            "scaling": SCALING,
+        }.items()
     },
 }

@@ -38,6 +38,8 @@ from harness.klamm_command import run_klamm
 from harness.plain_records import PlainClient
 from harness.raw_client import served_offsets
 from harness.record_batches import YESTERDAY_MS, record_batch
+from harness.s3_servers import running
+from harness.slow_proxy import slow_proxy
 from harness.waiting import wait_for
 from kafka import KafkaConsumer
 from klamm.deploy.local import LocalCluster
@@ -367,3 +369,22 @@ def test_new_leaders_serve_the_history_with_its_epochs(local: LocalCluster, topi
     diverging = topic.fetch(140, last_epoch=epochs[0]).diverging_epoch
     assert (diverging.epoch, diverging.end_offset) == (epochs[0], 130)
     assert topic.read(550) == [list(range(550))]
+
+
+@full
+def test_a_bucket_that_takes_700_ms_a_call_serves_all_readers(tmp_path: Path, name: str) -> None:
+    """Kafka gives up on each such read after 500 ms, and never delivers a record."""
+    with running("garage", tmp_path) as server, slow_proxy(server.port) as proxy:
+        settings = QUICK | server.settings() | {"remote.log.storage.endpoint": proxy.url}
+        with LocalCluster(1, 1, settings=settings) as cluster:
+            topic = with_history(topic_of(cluster, name))
+            configure_group(topic.servers, name, {"share.auto.offset.reset": "earliest"})
+            proxy.delay_s = 0.7
+            cluster.restart(1)  # each time, it forgets what it has downloaded
+            assert topic.write(0).offsets(time_of(120)) == [120] and topic.read(len(ALL)) == [ALL]
+            cluster.restart(1)
+            with closing(worker(topic.servers, name)) as member:
+                assert sorted(accept(member, len(ALL))) == ALL
+            cluster.restart(1)
+            with PlainClient(cluster.bootstrap_servers) as client:
+                assert len(client.read_all(name)) == len(ALL)
