@@ -18,8 +18,10 @@ from pathlib import Path
 from random import Random, SystemRandom
 from typing import Any, Final
 
+from harness.s3_servers import SERVERS
 from klamm.proto.build_info import BUILD
 
+from campaigns.bucket.campaign import BUCKET
 from campaigns.chaos.campaign import CHAOS
 from campaigns.cluster.guard import new_folder, sweep_dead_campaigns
 from campaigns.damage.campaign import DAMAGE
@@ -34,6 +36,7 @@ CAMPAIGNS: Final[dict[str, Campaign[Any]]] = {
     "registry": REGISTRY,
     "queues": QUEUES,
     "damage": DAMAGE,
+    "bucket": BUCKET,
     "soak": SOAK,
 }
 _PROBLEMS_SHOWN_MAX: Final = 40
@@ -107,6 +110,7 @@ def _options(arguments: argparse.Namespace, folder: Path) -> Options:
         loopback=arguments.loopback,
         workers=arguments.workers,
         pace_s=arguments.pace_ms / 1000,
+        s3=arguments.s3 or sorted(SERVERS)[arguments.seed % len(SERVERS)],
     )
 
 
@@ -161,6 +165,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--loopback", action="store_true", help="chaos: use no network namespaces, and so cut no links")
     add("--workers", type=int, metavar="N", help="chaos, soak: threads for each client library (default: 4 and 2)")
     add("--pace-ms", type=float, metavar="MS", help="chaos, soak: a thread's mean pause (default: 30 and 1000)")
+    add("--s3", choices=SERVERS, help="bucket: the S3 server (default: Garage for even seeds, SeaweedFS for odd ones)")
     add("--clusters", type=int, default=4, metavar="N", help="damage: clusters that run at the same time (default: 4)")
     return parser
 

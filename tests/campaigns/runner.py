@@ -68,8 +68,12 @@ def run(campaign: Campaign[W], options: Options) -> Report:
         )
         exits.callback(network.close)
         say(f"network: {description}")
-        cluster = Cluster(options.folder / "nodes", campaign.cluster, network, token=token, secure=options.secure)
+        cluster = Cluster(
+            options.folder / "nodes", campaign.cluster, network, token=token, secure=options.secure, s3=options.s3
+        )
         exits.callback(cluster.close)
+        if campaign.cluster.has_bucket:
+            say(f"the S3 server is {options.s3}")
         try:
             cluster.start()
             say(f"the cluster is up, {'with TLS, logins and ACLs' if options.secure else 'without logins'}")

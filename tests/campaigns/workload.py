@@ -38,6 +38,7 @@ class Options:
     loopback: bool = False
     workers: int = 4
     pace_s: float = 0.03
+    s3: str = "garage"
 
 
 @dataclass(slots=True)

@@ -75,6 +75,7 @@ class S3Server:
         self.key_id, self.secret = f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
         self._process: subprocess.Popen[bytes] | None = None
         self._is_set_up = False
+        self.variables: dict[str, str] = {}  # more of them for its process
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "keys").write_text("".join(f"{name}={value}\n" for name, value in self.environment.items()))
 
@@ -104,7 +105,7 @@ class S3Server:
         assert self._process is None
         with (self.folder / "log.txt").open("ab") as log:
             # SeaweedFS takes its keys from these. By default it makes seven volumes, and a put may wait 13 s for them.
-            variables = {**self.environment, "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
+            variables = {**self.environment, **self.variables, "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
             self._process = subprocess.Popen(self._command(), cwd=self.folder, env=variables, stdout=log, stderr=log)
         self._wait_until(self._listens)
         if not self._is_set_up:

@@ -24,22 +24,23 @@ def read_replica(folder: Path, broker: int, topic: str, partition: int, number: 
     """
     entries: list[LogEntry] = []
     for segment in sorted((folder / f"{topic}-{partition}").glob("*.log")):
-        data = segment.read_bytes()
-        position = 0
-        while position < len(data):
-            try:
-                header = check_batch(data, position)
-            except KafkaError as error:
-                raise DamagedReplicaError(f"broker-{broker} {segment} at byte {position}: {error}") from error
-            if entries and header.base_offset <= entries[-1].last_offset:
-                raise DamagedReplicaError(
-                    f"broker-{broker} {segment} at byte {position}: offset {header.base_offset} again"
-                )
-            batch = data[position : position + header.size_bytes]
-            digest = hashlib.sha256(batch).hexdigest()[:16]
-            entries.append(LogEntry(header.base_offset, header.last_offset, header.partition_leader_epoch, digest))
-            position += header.size_bytes
+        log_entries(segment.read_bytes(), f"broker-{broker} {segment}", entries)
     return ReplicaLog(broker, topic, number, tuple(entries))
+
+
+def log_entries(data: bytes, source: str, entries: list[LogEntry]) -> None:
+    """Appends an entry for each batch. :raises DamagedReplicaError: as `read_replica`."""
+    position = 0
+    while position < len(data):
+        try:
+            header = check_batch(data, position)
+        except KafkaError as error:
+            raise DamagedReplicaError(f"{source} at byte {position}: {error}") from error
+        if entries and header.base_offset <= entries[-1].last_offset:
+            raise DamagedReplicaError(f"{source} at byte {position}: offset {header.base_offset} again")
+        digest = hashlib.sha256(data[position : position + header.size_bytes]).hexdigest()[:16]
+        entries.append(LogEntry(header.base_offset, header.last_offset, header.partition_leader_epoch, digest))
+        position += header.size_bytes
 
 
 def read_replicas(

@@ -41,7 +41,9 @@ class CommonSettings:
 
 
 class ClientPrograms:
-    """All client programs of a run, including those that have ended. Any thread may call `kill_one`."""
+    """All client programs of a run, including those that have ended. Any thread may call `kill_one` and
+    `read_all`.
+    """
 
     def __init__(self, network: Network, settings: CommonSettings) -> None:
         self.settings = settings
@@ -82,7 +84,8 @@ class ClientPrograms:
 
     def read_all(self, end_offsets: Sequence[int]) -> list[str]:
         """Lets each library read all partitions up to these offsets. Returns the problems."""
-        readers = [self._start(library, end_offsets) for library in LIBRARIES]
+        with self._lock:
+            readers = [self._start(library, end_offsets) for library in LIBRARIES]
         deadline = time.monotonic() + _READ_SECONDS_MAX + sum(end_offsets) / _READ_RECORDS_PER_SECOND
         return [problem for reader in readers for problem in reader.await_exit(deadline)]
 

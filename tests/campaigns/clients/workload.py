@@ -54,6 +54,7 @@ class ClientWorkload(Workload):
     """One program for each client library, and the copiers."""
 
     segment_bytes = 1 << 20  # small, so that segments roll and old ones are read
+    topic_settings: Mapping[str, str] = {}
     copied_per_second = 20  # low, because the copiers write six times as many records, in small transactions
     environment: Mapping[str, str] = {}  # additional variables for the programs
 
@@ -117,6 +118,7 @@ class ClientWorkload(Workload):
     def _create_topics(self) -> None:
         cluster = self.cluster
         config = {"min.insync.replicas": str(MIN_ISR), "retention.ms": "-1", "segment.bytes": str(self.segment_bytes)}
+        config |= self.topic_settings
         # On a busy machine the response can be late, and the client's second request then finds the topics.
         with Admin(**cluster.connection(KLAMM)) as admin, suppress(TopicAlreadyExistsError):
             admin.create_topics([NewTopic(name, count, 3, topic_configs=config) for name, count in ALL_TOPICS.items()])

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from harness.s3_servers import SERVERS
 from klamm.deploy.machine.cluster_observer import ClusterObserver
 from klamm.deploy.machine.cluster_processes import ClusterProcesses
 from klamm.deploy.machine.cluster_users import ClusterUsers
@@ -76,6 +77,7 @@ class ClusterSettings:
     the nodes start faster, because they are forked from one launcher.
     """
     start_attempts: int = 1  # how often a node that fails to start is started, as by a supervisor
+    has_bucket: bool = False  # on a real S3 server
 
     @property
     def nodes(self) -> list[tuple[Role, int]]:
@@ -90,7 +92,9 @@ class ClusterSettings:
 class Cluster:
     """Call `start`, and in any case `close`. Faults may call the other methods from several threads."""
 
-    def __init__(self, folder: Path, settings: ClusterSettings, network: Network, *, token: str, secure: bool) -> None:
+    def __init__(
+        self, folder: Path, settings: ClusterSettings, network: Network, *, token: str, secure: bool, s3: str = "garage"
+    ) -> None:
         """With `secure`, clients need TLS and a login, and nodes identify each other by certificates.
 
         The guard recognises the processes of this run by the `token` in their environment.
@@ -100,6 +104,10 @@ class Cluster:
         self._settings = settings
         self._exits = ExitStack()
         nodes = tuple(self._node(folder, role, number, secure=secure) for role, number in settings.nodes)
+        if settings.has_bucket:
+            self.s3_server = SERVERS[s3](folder.with_name(s3))
+            self.s3_server.variables[TOKEN_VARIABLE] = token
+            settings = replace(settings, broker_config={**settings.broker_config, **self.s3_server.settings()})
         self.layout = (SecureLayout if secure else ClusterLayout)(
             folder,
             nodes,
@@ -147,6 +155,9 @@ class Cluster:
         for disk in self.disks.values():
             disk.mount()
             self._exits.callback(disk.unmount)
+        if self._settings.has_bucket:
+            self._exits.callback(self.s3_server.kill)
+            self.s3_server.start()
         if self.clocks is not None:
             self.clocks.prepare([spec.name for spec in self.layout.nodes])
         if self.certificates is not None:
@@ -278,11 +289,13 @@ class Cluster:
     def logged_errors(self) -> list[str]:
         return unexpected_errors_in_logs({spec.name: spec.log_path for spec in self.layout.nodes})
 
-    def wait_until(self, condition: Callable[[], T | None], *, timeout_s: float, what: str) -> T:
+    def wait_until(
+        self, condition: Callable[[], T | None], *, timeout_s: float, what: str, poll_s: float = POLL_SECONDS
+    ) -> T:
         """Calls `condition` until its result is true, and returns that. :raises WaitTimeoutError: that took too long"""
         deadline = time.monotonic() + timeout_s
         while not (result := condition()):
-            if time.monotonic() >= deadline or self._aborted.wait(POLL_SECONDS):
+            if time.monotonic() >= deadline or self._aborted.wait(poll_s):
                 raise WaitTimeoutError(f"timed out after {timeout_s:g} s while waiting for {what}")
         return result
 

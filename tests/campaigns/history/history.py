@@ -98,7 +98,7 @@ class Operation:
     * `send` has `sends`. It is `ok` if all records were acked, `failed` if none was appended, and otherwise `unknown`.
     * `poll` has `polls` in their order, and the `rebalances` during it. If it raised, it has the records before the
       error. `unknown` means that it may have dropped records, so the next poll may jump forward.
-    * `final-poll` is a poll after all faults, by a process that reads everything from the beginning.
+    * `final-poll` is a poll by a process that reads from the beginning. After all faults, such processes read all.
     * `assign` gives the consumer exactly the partitions and offsets in `positions`, and ends a subscription.
     * `subscribe` drops the consumer's partitions. New ones come with the `rebalances` of this or a later operation.
     * `commit` has the next offsets to read in `positions`. It is also `unknown` if only some were accepted, or if the

@@ -1,0 +1,1 @@
+"""The campaign `bucket`: tiered topics on a real S3 server."""
