@@ -15,7 +15,7 @@ from benchmarks.apache_kafka import tiered_storage
 from benchmarks.row import KILOBYTE, PARTITIONS, Sample, Work
 from benchmarks.usage import processor_seconds, wait_until_quiet
 from contract.kafka_clients import create_topic
-from contract.tiered_topic import EARLIEST_LOCAL, Topic
+from contract.tiered_topic import EARLIEST_LOCAL, EARLIEST_PENDING, Topic
 from harness.s3_servers import Garage
 from harness.slow_proxy import slow_proxy
 from klamm.client import Admin, NewTopic
@@ -23,6 +23,7 @@ from klamm.client import Admin, NewTopic
 DELAY_MS: Final = 200
 ROUND_SECONDS: Final = 11
 """Within this time, the bucket gets a copy of every record."""
+_OBJECT_RECORDS: Final = 34_000  # fewer wait for others to share their object
 _TIERED: Final = {"remote.storage.enable": "true"}
 _PROMPT: Final = {"log.retention.check.interval.ms": "1000", "remote.log.manager.task.interval.ms": "1000"}
 
@@ -67,7 +68,10 @@ def replace_replica(work: Work) -> Iterator[Sample]:
         with Admin(bootstrap_servers=it.klamm.sdk_servers) as admin:
             admin.create_topics([NewTopic("moved", -1, -1, {0: [1, 2]}, _TIERED if has_bucket else {})])
             loads.produce(it.servers, "moved", it.count(300_000), 1, KILOBYTE, "all")
-            time.sleep(ROUND_SECONDS * has_bucket)
+            if has_bucket:
+                topic, least = Topic(it.servers, "moved"), it.count(300_000) - _OBJECT_RECORDS
+                loads.wait_until(lambda: topic.offsets(EARLIEST_PENDING)[0] >= least, what="the uploads", poll_s=0.2)
+                time.sleep(ROUND_SECONDS)
             with _processor_time(it) as seconds:
                 began = time.monotonic()
                 admin.alter_partition_reassignments({("moved", 0): [1, 3]})
