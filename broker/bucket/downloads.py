@@ -131,13 +131,15 @@ class Downloads:
 
     def _take_memory(self, download: _Download, *, is_awaited: bool) -> bool:
         size_bytes, now_ms = max(download.block.size_bytes, _CHARGE_BYTES_MIN), self._clock.monotonic_ms()
-        if self.held_bytes + size_bytes > BYTES_MAX:
+        # Blocks that were read to their end give way at half the limit, so that one reader does not use all of it.
+        if self.held_bytes + size_bytes > BYTES_MAX // 2:
             here = [(each, each.outcome) for each in self._downloads.values() if isinstance(each.outcome, Batches)]
-            spare = [each for each, outcome in here if outcome.is_drained]
+            spare = [(each, BYTES_MAX // 2) for each, it in here if it.is_drained]
             if is_awaited:
-                spare += [each for each, it in here if not it.is_drained and now_ms - each.arrived_ms >= _TURN_MS]
-            for each in spare:
-                if self.held_bytes + size_bytes > BYTES_MAX:
+                unread = [each for each, it in here if not it.is_drained]
+                spare += [(each, BYTES_MAX) for each in unread if now_ms - each.arrived_ms >= _TURN_MS]
+            for each, bytes_max in spare:
+                if self.held_bytes + size_bytes > bytes_max:
                     self._forget(each)
             if self.held_bytes + size_bytes > BYTES_MAX and (self.held_bytes or not is_awaited):
                 return False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, TypeVar
 
 import pytest
@@ -97,6 +97,15 @@ async def test_only_a_reader_that_goes_on_gets_blocks_ahead() -> None:
     assert await patiently(lambda: stored.read(2)) == [2, 3]
     assert stored.store.calls["get"] == 18
     await stored.downloads.close()
+
+
+@in_event_loop
+async def test_one_reader_leaves_half_of_the_memory_free(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(downloads, "BYTES_MAX", 40 * (256 << 10))
+    stored = Stored(40)
+    for offset in range(0, 80, 2):
+        assert await patiently(partial(stored.read, offset)) == [offset, offset + 1]
+    assert stored.downloads.held_bytes <= downloads.BYTES_MAX // 2
 
 
 @in_event_loop
