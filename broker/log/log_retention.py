@@ -46,6 +46,8 @@ def delete_old_segments(log: PartitionLog, now_ms: int, high_watermark: Offset) 
             log.begin_segment(log.log_end_offset, now_ms, to_delete=True)
         _pass_segments(log, count, now_ms)
         log.state.store_log_start(log.log_start_offset)
+        if log.config.is_tiered:  # clients still see these records, so their retries must be recognized (rule 17)
+            log.internals.snapshots.sync(log.segments.ends(log.log_end_offset)[count - 1])
         log.internals.old_segments.drop(count)
     except (OSError, CorruptFileError) as error:
         raise log.storage.error("deleting old segments failed", error) from error

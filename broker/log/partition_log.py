@@ -661,7 +661,9 @@ class PartitionLog:
         """
         try:
             states = ProducerStates.decode(snapshot, self.log_end_offset)
-            self._snapshots.write(states, sync=len(states) > 0)  # no batch of this log could bring it back
+            self._snapshots.write(states, sync=False)
+            if len(states):
+                self._snapshots.sync(states.end_offset)
         except (OSError, CorruptFileError) as error:
             raise self.storage.error("cannot store the state of the producers", error) from error
         self.producer_states = states

@@ -12,9 +12,10 @@ from __future__ import annotations
 import logging
 from bisect import bisect_right, insort
 from collections.abc import Callable, Container, Iterator
+from contextlib import suppress
 from typing import Final
 
-from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, write_all
+from ....cluster.process.file_system import FileSystem, is_out_of_space, remove_if_present, sync_file, write_all
 from ....proto.identifiers import Offset
 from ....proto.records.batch import RecordBatchHeader
 from ....proto.records.transaction_marker import MARKER_BYTES_MAX, read_marker
@@ -96,6 +97,12 @@ class ProducerSnapshots:
                 self._unsynced.discard(offset)
         finally:
             self._file_system.close(descriptor)
+
+    def sync(self, offset: int) -> None:
+        """Call this for a snapshot that no batches on this disk can replace. :raises OSError: the disk failed."""
+        with suppress(FileNotFoundError):
+            sync_file(self._file_system, self.path(offset))
+            self._file_system.sync_folder(self._folder)
 
     def write_last(self, states: ProducerStates, end_offset: int) -> None:
         """Spares the next start from reading batches. If the disk is full, the file may be torn, which is detected.

@@ -304,6 +304,7 @@ class BucketOracle(Findings):
         if (header := next(later, None)) is not None and end_offset is not None:
             wanted, history = max(header.base_offset, partition.start_offset), partition.history
             is_exact = history is not None and history.known_list is not None
+            is_exact &= partition.remote.end_offset >= partition.log.log_start_offset  # not so after a recovery
             if end_offset < header.base_offset or (is_exact and end_offset > wanted):
                 self.report("B8", f"epoch {epoch} of {partition} ends at {wanted}, and not at {end_offset}")
 

@@ -271,6 +271,19 @@ def test_a_leader_that_has_lost_uploaded_records_goes_on_after_them() -> None:
     with_topic(scenario, {"remote.storage.enable": "true"}, brokers=1)
 
 
+def test_rule_17_a_power_cut_does_not_cost_the_producers_of_the_history() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(1, settles=False)
+        await it.write(30)
+        for _ in range(3):
+            (node := it.leader_node).cut_power()
+            node.start()
+            await asyncio.sleep(5)
+        assert it.leader.log.log_start_offset > 0 and len(it.leader.log.producer_states) == 2
+
+    with_topic(scenario, brokers=1)
+
+
 def test_the_copy_of_a_compacted_topic_does_not_grow() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(200)
