@@ -90,9 +90,7 @@ class Uploader:
         recovery = self._host.recovery  # of a topic that has lost its settings, nobody knows if it is tiered
         if partition.failure is not None or now_ms < self._retry_ms or partition.topic in recovery.unset_topics:
             return False
-        if partition.remote.recovery_offset != recovery.offset:
-            return True
-        is_due = self._is_upload_due()
+        is_due = partition.remote.recovery_offset != recovery.offset or self._is_upload_due()
         if not is_due:
             self.behind_since_ms = None
         elif self.behind_since_ms is None:

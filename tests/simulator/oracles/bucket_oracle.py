@@ -63,6 +63,7 @@ class BucketOracle(Findings):
         self.seen: Counter[str] = Counter()  # how often the run has reached the cases that matter
         self._lineages: dict[TopicIdPartition, dict[int, list[Batch]]] = {}
         self._written: dict[str, tuple[RemoteObject, str, bytes]] = {}  # with the key of the object before it
+        self._ends: Counter[TopicIdPartition] = Counter()  # the last committed ones, which a recovery may forget
         self._put: set[str] = set()
         self._deleted: set[str] = set()
         self._checked: set[str] = set()
@@ -141,9 +142,10 @@ class BucketOracle(Findings):
         return self.image.remote_log(key).start_offset
 
     def _start_advanced(self, moves: bool, log: PartitionLog, offset: int, **_: Any) -> None:
-        record = self.image.remote_log(TopicIdPartition(log.topic_id, log.topic_partition.partition))
-        if moves and log.config.is_tiered and log.applies_retention and record.is_tiered and offset > record.end_offset:
-            self.report("B1", f"{log.topic_partition} starts at {offset}, and the bucket ends at {record.end_offset}")
+        key = TopicIdPartition(log.topic_id, log.topic_partition.partition)
+        is_tiered = log.config.is_tiered and self.image.remote_log(key).is_tiered
+        if moves and is_tiered and log.applies_retention and offset > self._ends[key]:
+            self.report("B1", f"{log.topic_partition} starts at {offset}, and the bucket ends at {self._ends[key]}")
 
     # --- the bucket and the metadata -------------------------------------------------------------------------
 
@@ -174,6 +176,7 @@ class BucketOracle(Findings):
                 f"commit {name} {new.start_offset}..{new.end_offset} generation={new.generation} tiered={new.is_tiered}"
             )
             self.seen["commits"] += 1
+            self._ends[key] = new.end_offset
             self._check_list(name, key, new)
             if new.ByteSize() > _RECORD_BYTES_MAX:
                 self.report("B12", f"the record of {name} has {new.ByteSize()} bytes")

@@ -275,10 +275,10 @@ def test_rule_17_a_power_cut_does_not_cost_the_producers_of_the_history() -> Non
     async def scenario(it: Tiered) -> None:
         await it.write(1, settles=False)
         await it.write(30)
-        for _ in range(3):
+        with patch.object(it.world.disk_random, "random", return_value=0.0):  # what is not synced is lost
             (node := it.leader_node).cut_power()
-            node.start()
-            await asyncio.sleep(5)
+        node.start()
+        await asyncio.sleep(5)
         assert it.leader.log.log_start_offset > 0 and len(it.leader.log.producer_states) == 2
 
     with_topic(scenario, brokers=1)
