@@ -13,11 +13,11 @@ from uuid import NAMESPACE_OID, UUID, uuid5
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
 from ...cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_FILE
 from ...cluster.security.scram_credential import ScramCredential
-from ...proto.identifiers import BrokerEpoch, BrokerId
+from ...proto.identifiers import BrokerEpoch, BrokerId, ProducerId
 from ...proto.metadata_pb2 import MetadataPosition
 from ...proto.recovery_pb2 import BrokerSurvey, Survey
 from ..decisions.placement import ReplicaPlacer
-from .plan import RecoveryPlan, plan_recovery
+from .plan import OFFSET_MARGIN, RecoveryPlan, plan_recovery
 
 
 def plan_restore(
@@ -37,6 +37,8 @@ def plan_restore(
         old,
         cluster_id=cluster_id,
         brokers={},
+        # The same round may be restored twice, and the first copy's producers may reach the second.
+        next_producer_id=ProducerId(old.next_producer_id + log_dir_id(cluster_id, 0).int % 2**16 * OFFSET_MARGIN),
         topics={name: _placed(topic, placer, racks) for name, topic in old.topics.items()},
         # The settings of single brokers, such as the paths of their certificates, were meant for other machines.
         configs={

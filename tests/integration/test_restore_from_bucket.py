@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from harness.s3_servers import running
+from harness.samples import sample
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.standing_cluster import StandingCluster
 from klamm.proto.errors import ProducerFencedError
 from klamm.proto.identifiers import TopicPartition
 
+URL = "s3://my-bucket/klamm"
 ORDERS = TopicPartition("orders", 0)
 
 
@@ -23,6 +27,10 @@ def _klamm(*arguments: object, code: int = 0) -> str:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
+
+
+def _follow(commands: str) -> str:
+    return "".join(_klamm(*shlex.split(line)[1:]) for line in commands.splitlines())
 
 
 def _values(servers: str, count: int) -> list[tuple[int, bytes]]:
@@ -37,7 +45,7 @@ def _write(servers: str, value: bytes) -> None:
         producer.send("orders", value).get(timeout=60)
 
 
-def test_rule_b14_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> None:
+def test_b14_a_cluster_comes_back_without_its_disks_and_aborts_what_was_open() -> None:
     settings = {"transaction.state.log.num.partitions": 1, "offsets.topic.num.partitions": 1}
     with LocalCluster(brokers=1, controllers=1, combined=True, bucket=True, settings=settings, spare=False) as cluster:
         servers = cluster.bootstrap_servers
@@ -64,7 +72,8 @@ def test_rule_b14_a_cluster_comes_back_without_its_disks_and_aborts_what_was_ope
 @pytest.mark.full
 def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_cluster(tmp_path: Path) -> None:
     url, folder = (tmp_path / "bucket").as_uri(), tmp_path / "rehearsal"
-    with LocalCluster(brokers=2, controllers=3, combined=True, bucket=url, spare=False) as cluster:
+    settings = {"log.retention.check.interval.ms": 1_000}
+    with LocalCluster(brokers=2, controllers=3, combined=True, bucket=url, settings=settings, spare=False) as cluster:
         with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
             admin.create_topics([NewTopic("orders", 1, 2)])
             admin.ensure_queue("workers", topics=["orders"])
@@ -80,20 +89,48 @@ def test_the_command_restores_on_separate_machines_and_into_a_smaller_local_clus
         first, *others = dict.fromkeys(spec.config_path for spec in cluster.layout.nodes)
         assert "have data" in _klamm("restore", url, "--config", first, code=1)
         assert "no complete round" in _klamm("restore", url, "--folder", folder, "--at", "2001-01-01", code=1)
-        assert "klamm up" in _klamm("restore", url, "--folder", folder, "--brokers", 1)
+        try:
+            _follow(sample("bucket-restore", {URL: url, "rehearsal": folder}))
+            assert _values(StandingCluster.load(folder).layout.bootstrap_servers, 2) == [(0, b"done"), (1, b"waits")]
+        finally:
+            _klamm("down", "--folder", folder)
+        assert "several clusters" in _klamm("restore", url, "--folder", tmp_path / "third", code=1)
+
+        (old_id,) = re.findall(
+            r"cluster.id=(.+)", (cluster.layout.brokers[0].data_folder / "meta.properties").read_text()
+        )
         for spec in cluster.layout.nodes:
             shutil.rmtree(spec.data_folder)
-        (join,) = re.findall(r"--join=\S+", _klamm("restore", url, "--config", first, "--broker", 2))
+        names = {URL: url, "node.properties": first, "--broker 3": f"--cluster={old_id}"}
+        (new_id,) = re.findall(r"--join=(\S+)", _follow(sample("bucket-restore-first", names)))
         for config in others:
-            _klamm("restore", url, "--config", config, join)
+            _follow(sample("bucket-restore-others", {URL: url, "node.properties": config, "NEW_ID": new_id}))
+        _klamm("restore", url, f"--take-over-for={new_id}")
         cluster.start()
         cluster.wait_until(lambda: cluster.describe().healthy)
         with ShareConsumer("orders", group_id="workers", bootstrap_servers=cluster.bootstrap_servers) as worker:
             job = worker.poll(60_000)
             assert job is not None and job.record.value == b"waits"
-    try:
-        _klamm("up", "--folder", folder)
-        assert _values(StandingCluster.load(folder).layout.bootstrap_servers, 2) == [(0, b"done"), (1, b"waits")]
-    finally:
-        _klamm("down", "--folder", folder)
-    assert "several clusters" in _klamm("restore", url, "--folder", tmp_path / "third", code=1)
+        cluster.wait_until(lambda: old_id not in _klamm("restore", url, "--list"))
+
+
+@pytest.mark.full
+def test_a_secure_local_cluster_is_restored_from_an_s3_server(tmp_path: Path) -> None:
+    folder = tmp_path / "restored"
+    with running("garage", tmp_path) as server:
+        settings = server.settings("backup")
+        with LocalCluster(brokers=1, controllers=1, combined=True, settings=settings, spare=False) as cluster:
+            with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+                admin.create_topics([NewTopic("orders", 1, 1)])
+            _write(cluster.bootstrap_servers, b"kept")
+            cluster.stop()
+        url = settings.pop("remote.log.storage.url")
+        options = [f"--setting={name}={value}" for name, value in settings.items()]
+        _klamm("restore", url, "--folder", folder, "--brokers", 1, "--secure", *options)
+        try:
+            _klamm("up", "--folder", folder)
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setenv("KLAMM_FOLDER", str(folder))
+                assert "kept" in _klamm("consume", "orders", "--from-beginning", "--exit-at-end")
+        finally:
+            _klamm("down", "--folder", folder)

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from simulator.run import run_plan
 from simulator.schedule import draw_mixed
 from simulator.shrink import kind_of, shrink
-from simulator.worlds import bucket, copies, delays, shares, streams_group
+from simulator.worlds import bucket, copies, delays, restore, shares, streams_group
 from simulator.worlds.transactions import play
 
 FOLDER: Final = Path(__file__).parents[2] / "build" / "simulator"
@@ -29,6 +29,7 @@ _HISTORIES: Final = 2
 GROUP_WORLDS: Final[dict[str, Callable[[int], Any]]] = {
     "streams": streams_group.play,
     "share": shares.play,
+    "restore": restore.play,
     "delays": delays.play,
     "copies": copies.play,
     "bucket": bucket.play,
@@ -123,7 +124,8 @@ def run_seeds(seeds: Iterable[int], damage: Kinds = None, only: str | None = Non
             continue
         results.append(_run_cluster(seed, damage))
         results += map(_run_history, histories_of(seed))
-        results += (_run_group(world, seed) for world in GROUP_WORLDS if world != "copies" or index == 0)  # it is slow
+        too_slow = ("restore", "copies") if index else ("restore",)
+        results += (_run_group(world, seed) for world in GROUP_WORLDS if world not in too_slow)
     return results
 
 

@@ -140,6 +140,7 @@ def _failure(mutant: Mutant, seed: int, *, is_planted: bool) -> tuple[str, str] 
     try:
         with mutant.planted() if is_planted else nullcontext():
             worlds = {"transactions": _play, "shares": _share, "streams": _stream}
+            worlds["restore"] = lambda seed: _share(seed, "restore", 1)
             worlds["delays"] = lambda seed: _share(seed, "delays")
             worlds["copies"] = lambda seed: _share(seed, "copies")
             worlds["bucket"] = lambda seed: _share(seed, "bucket", 1)

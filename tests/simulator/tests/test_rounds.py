@@ -1,0 +1,308 @@
+"""The backup of a simulated cluster in its bucket, and its restore (rules B13 and B14)."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from klamm.broker.bucket.round_objects import round_names
+from klamm.broker.bucket.store import BucketError
+from klamm.client import (
+    AccessControlEntry,
+    AsyncAdmin,
+    AsyncProducer,
+    ClientQuota,
+    NewTopic,
+    Operation,
+    PatternType,
+    Permission,
+    ResourceType,
+)
+from klamm.controller.recovery.plan import RecoveryError
+from klamm.deploy.node.restoring import take_over
+from klamm.proto.identifiers import TopicPartition
+from klamm.proto.problems_pb2 import ProblemKind
+from simulator.schedule import AUTHORIZER
+from simulator.worlds.cluster import ClusterWorld, simulate
+from simulator.worlds.restore import as_client, empty_cluster, machine_of, play, read, rounds_of, start
+
+T = TopicPartition("t", 0)
+TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "1000", "segment.bytes": "1000"}
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.parametrize("seed", (6, *range(6), 7))
+def test_b13_and_b14_every_round_is_a_state_that_the_cluster_could_have_had(seed: int) -> None:
+    play(seed)
+
+
+class Cluster:
+    """A cluster whose records have their numbers as values."""
+
+    def __init__(self, world: ClusterWorld) -> None:
+        self.world, self.bucket = world, world.bucket
+
+    async def admin(self, call: Callable[[AsyncAdmin], Awaitable[Any]]) -> Any:
+        async def work() -> Any:
+            async with AsyncAdmin(bootstrap_servers=self.world.bootstrap_servers) as admin:
+                return await call(admin)
+
+        return await as_client(self.world, work())
+
+    async def create(self, settings: dict[str, str] | None = None, name: str = "t", on: int | None = None) -> None:
+        topic = NewTopic(name, 1, 1, {}, settings or {}) if on is None else NewTopic(name, -1, -1, {0: [on]})
+        await self.admin(lambda admin: admin.create_topics([topic]))
+
+    async def write(self, numbers: range, topic: str = "t", *, in_one_batch: bool = False) -> None:
+        async def work() -> None:
+            async with AsyncProducer(bootstrap_servers=self.world.bootstrap_servers, linger_ms=5) as producer:
+                for number in numbers:
+                    sent = await producer.send(topic, b"%0100d" % number)
+                    if not in_one_batch:
+                        await sent
+
+        await as_client(self.world, work())
+
+    async def values(self, partition: TopicPartition = T) -> dict[int, int]:
+        found = await as_client(self.world, read(self.world, partition))
+        return {offset: int(value) for offset, (_, value) in found[partition].items()}
+
+    async def back_up(self) -> None:
+        await self.world.until(lambda: rounds_of(self.world).is_in_charge, "the first broker is active")
+        process = self.world.brokers[min(self.world.brokers)].process
+        assert process is not None
+        await process.run(self.world.loop.create_task, rounds_of(self.world).back_up(30_000))
+
+    def lose(self) -> Cluster:
+        """Returns other machines, which are empty."""
+        for node in self.world.nodes:
+            node.kill()
+        number = max(self.world.brokers) + 1
+        return Cluster(empty_cluster(self.world, number, range(number, number + 1)))
+
+    async def restored(self, **arguments: Any) -> Cluster:
+        other = self.lose()
+        await machine_of(other.world).restore(**arguments)
+        await start(other.world)
+        return other
+
+    def is_behind(self) -> str:
+        server = self.world.brokers[1].server
+        problems = server.components.replica_manager.partitions.problems.current() if server else ()
+        return "".join(each.message for each in problems if each.kind == ProblemKind.BACKUP_BEHIND)
+
+
+def run(scenario: Callable[[Cluster], Awaitable[None]], brokers: int = 1, retention_ms: int = 86_400_000) -> None:
+    async def main(world: ClusterWorld) -> None:
+        world.broker_properties |= {
+            "remote.log.storage.url": "file:///bucket",
+            "remote.log.backup.retention.ms": str(retention_ms),
+            "log.retention.check.interval.ms": "1000",
+        }
+        world.broker_properties |= AUTHORIZER
+        world.controller_settings |= AUTHORIZER
+        world.network.is_digested = False
+        await start(world)
+        await world.until(lambda: rounds_of(world).last is not None, "the first round")
+        await scenario(Cluster(world))
+        assert not world.failures
+
+    simulate(1, main, controllers=1, brokers=brokers)
+
+
+def numbered(numbers: range) -> dict[int, int]:
+    return {number: number for number in numbers}
+
+
+def test_a_round_costs_a_put_for_each_busy_broker_and_one_more_and_an_idle_cluster_none() -> None:
+    async def scenario(it: Cluster) -> None:
+        for name, broker_id in (("a", 1), ("b", 1), ("c", 2)):
+            await it.create(name=name, on=broker_id)
+        await asyncio.sleep(12)
+        before = it.bucket.calls["put"]
+        for name in "abc":
+            await it.write(range(3), name)
+        await asyncio.sleep(12)
+        assert it.bucket.calls["put"] == before + 3
+        lists = it.bucket.calls["list"]
+        await asyncio.sleep(25)
+        assert (it.bucket.calls["put"], it.bucket.calls["list"]) == (before + 3, lists) and not it.is_behind()
+
+    run(scenario, brokers=2)
+
+
+@pytest.mark.full
+def test_a_partition_without_a_leader_is_named_until_rounds_go_on() -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.create(on=2)
+        it.world.brokers[2].kill()
+        await it.world.until(lambda: "t-0 has no leader" in it.is_behind(), "the status warns")
+        it.world.brokers[2].start()
+        await it.world.until(lambda: not it.is_behind(), "a round is made")
+
+    run(scenario, brokers=2)
+
+
+@pytest.mark.full
+def test_commits_go_on_when_the_broker_that_holds_them_is_paused() -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.create(on=2)
+        server = it.world.brokers[2].server
+        assert server is not None
+        hold = server.components.transactions.coordinator.hold
+        it.world.network.delays_ms = (15,)
+        await it.world.until(lambda: hold.is_held, "a cut begins")
+        it.world.brokers[1].pause()
+        await it.world.until(lambda: not hold.is_held, "the hold ends", 0.25)
+
+    run(scenario, brokers=2)
+
+
+def test_settings_rights_and_offsets_come_back_and_a_topic_without_copies_is_empty() -> None:
+    rule = AccessControlEntry(
+        ResourceType.TOPIC, PatternType.LITERAL, "secret", "User:ann", "*", Operation.READ, Permission.ALLOW
+    )
+
+    async def scenario(it: Cluster) -> None:
+        await it.create({"retention.ms": "123456789"})
+        await it.create({"remote.log.copy.disable": "true"}, "uncopied")
+        await it.write(range(10), in_one_batch=True)
+        await it.write(range(4), "uncopied")
+        await it.admin(lambda admin: admin.delete_records({T: 3}))
+        await it.admin(lambda admin: admin.set_password("ann", "a long password"))
+        await it.admin(lambda admin: admin.create_acls([rule]))
+        await it.admin(
+            lambda admin: admin.alter_client_quotas([ClientQuota({"user": "ann"}, {"producer_byte_rate": 9e6})])
+        )
+        await it.back_up()
+        old, other = rounds_of(it.world).last, await it.restored()
+        await other.write(range(4, 5), "uncopied")
+        assert await other.values() == numbered(range(3, 10))
+        assert await other.values(TopicPartition("uncopied", 0)) == {4: 4}
+        await other.back_up()
+        new = rounds_of(other.world).last
+        assert old is not None and new is not None and new.image.access_rules.entries == old.image.access_rules.entries
+        assert (new.image.scram_credentials, new.image.quotas) == (old.image.scram_credentials, old.image.quotas)
+        assert new.image.topic_overrides("t") == {"retention.ms": "123456789"} and new.image.secret == old.image.secret
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_records_that_a_power_cut_has_replaced_do_not_come_back_from_an_earlier_tail() -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.create(on=2)
+        await it.write(range(20))
+        await it.back_up()
+        it.world.brokers[2].cut_power()
+        it.world.brokers[2].start()
+        await it.write(range(100, 130))
+        await it.back_up()
+        values = await it.values()
+        assert len(values) < 50 and await (await it.restored()).values() == values
+
+    run(scenario, brokers=2)
+
+
+@pytest.mark.full
+def test_a_long_backlog_is_uploaded_as_objects_in_spite_of_a_copy_lag(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.broker.tiering.cuts.BACKLOG_BYTES_MAX", 1_000)
+
+    async def scenario(it: Cluster) -> None:
+        await it.create({"remote.storage.enable": "true", "remote.copy.lag.ms": "86400000"})
+        await it.write(range(50))
+        await asyncio.sleep(20)
+        assert all(len(data) < 3_000 for key, data in it.bucket.objects.items() if "/tail-" in key)
+        assert await (await it.restored()).values() == numbered(range(50))
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_an_earlier_round_undoes_a_deletion_until_it_expires(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 15_000)
+
+    async def scenario(it: Cluster) -> None:
+        await it.create(TIERED)
+        await it.write(range(30))
+        await asyncio.sleep(70)  # the last round is then older than the retention
+        at_ms = time.time_ns() // 1_000_000
+        await it.admin(lambda admin: admin.delete_topics(["t"]))
+        await asyncio.sleep(30)
+        other = Cluster(empty_cluster(it.world, 5, range(5, 6)))
+        cluster_id = (await machine_of(other.world).restore(at_ms=at_ms)).plan.old_cluster_id
+        await start(other.world)
+        assert await other.values() == numbered(range(30))
+        other.lose()
+        await asyncio.sleep(70)
+        left = [key for key in it.bucket.objects if key.startswith(cluster_id) and "/markers/" not in key]
+        assert left == [each.key for each in round_names(left)][-1:]
+
+    run(scenario, retention_ms=40_000)
+
+
+def test_a_failed_restore_keeps_the_broker_from_starting_and_can_be_repeated() -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.create()
+        await it.write(range(5))
+        await it.back_up()
+        other = it.lose()
+
+        def fail_at_the_last_step(kind: str, _: str) -> None:
+            it.bucket.is_down = kind == "put"
+
+        it.bucket.on_call = fail_at_the_last_step
+        with pytest.raises(BucketError):
+            await machine_of(other.world).restore()
+        (broker,) = other.world.brokers.values()
+        broker.start()
+        await it.world.until(lambda: not broker.running, "it refuses to start")
+        assert "klamm restore" in str(it.world.failures.pop()[1])
+        it.bucket.on_call, it.bucket.is_down = lambda *_: None, False
+        copies = [await machine_of(each).restore() for each in (other.world, empty_cluster(it.world, 9, range(9, 10)))]
+        assert copies[0].image.next_producer_id != copies[1].image.next_producer_id
+        with pytest.raises(RecoveryError, match="have data"):
+            await machine_of(other.world).restore()
+        await start(other.world)
+        assert await other.values() == numbered(range(5))
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_a_damaged_round_is_named_and_the_one_before_is_restored(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 0)
+
+    async def scenario(it: Cluster) -> None:
+        await it.create()
+        for numbers in (range(5), range(5, 9)):
+            await it.write(numbers)
+            await it.back_up()
+        it.bucket.damage(max(key for key in it.bucket.objects if "/tail-" in key))
+        skipped = []
+        other = await it.restored(on_skipped=lambda name, _: skipped.append(name))
+        assert len(skipped) == 1 and await other.values() == numbered(range(5))
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_a_cluster_that_is_restored_twice_keeps_its_history_and_then_cleans_up_after_both() -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.create(TIERED)
+        for first in (0, 30):
+            await it.write(range(first, first + 30))
+            await asyncio.sleep(12)
+            it = await it.restored()
+            await take_over(it.bucket, rounds_of(it.world)._bucket.prefix[:-1])
+            await asyncio.sleep(5)
+        assert await it.values() == numbered(range(60))
+        await it.admin(lambda admin: admin.delete_topics(["t"]))
+        await asyncio.sleep(15)
+        prefix = rounds_of(it.world)._bucket.prefix
+        assert all(key.startswith(prefix) and "/logs/" not in key for key in it.bucket.objects)
+
+    run(scenario, retention_ms=0)
