@@ -24,7 +24,7 @@ WithoutSchemas = Annotated[
 
 
 def _for_bucket(text: str, metavar: str | None, *names: str) -> Any:
-    return typer.Option(*names, metavar=metavar, help=text, rich_help_panel="From a bucket")
+    return typer.Option(*names, metavar=metavar, help=f"Bucket: {text[0].lower()}{text[1:]}")
 
 
 def backup(

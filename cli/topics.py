@@ -157,7 +157,10 @@ def describe_topics(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Show the partitions, leaders, replicas and settings of topics, and what tiered topics have in the bucket."""
+    """Show the partitions, leaders, replicas and settings of topics.
+
+    For a tiered topic, also show what it has in the bucket.
+    """
     with connected_admin(bootstrap_servers) as admin:
         with suggesting(names or (), admin.list_topics):
             topics = admin.describe_topics(names or None)
