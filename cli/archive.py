@@ -114,6 +114,9 @@ def restore(
     lists: Annotated[
         bool, _for_bucket("Only show the clusters and the times of their rounds.", None, "--list")
     ] = False,
+    leave_out: Annotated[
+        list[str] | None, _for_bucket("A topic with damaged objects: it comes back empty. Can be repeated.", "TOPIC")
+    ] = None,
     take_over: Annotated[
         bool, _for_bucket("The old cluster is gone for good: the new one may delete its objects.", None, "--take-over")
     ] = False,
@@ -144,7 +147,7 @@ def restore(
     values = {"at": at, "cluster": cluster, "join": join, "take-over-for": take_over_for}
     options = [f"--{name}={value}" for name, value in values.items() if value is not None]
     options += [*(f"--config={each}" for each in config or ()), *(f"--broker={each}" for each in broker or ())]
-    options += ["--list"] * lists + ["--take-over"] * take_over
+    options += [f"--leave-out={each}" for each in leave_out or ()] + ["--list"] * lists + ["--take-over"] * take_over
     if "://" not in source:
         if options or brokers or secure or setting:
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)

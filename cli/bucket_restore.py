@@ -48,7 +48,7 @@ def restore_local(
             run_restore(url, [*options, *nodes, *(first_user_options(folder) if cluster.layout.is_secure else ())])
         except BaseException:
             if is_new:  # it would keep a wrong URL or setting for good
-                remove(folder)
+                remove(folder, keeps_bucket=True)
             raise
     say(f"Start it with: klamm up{option_for(folder)}")
 

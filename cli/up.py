@@ -17,7 +17,7 @@ from ..client.security import FILE_VARIABLE
 from ..deploy.machine import control_process
 from ..deploy.machine.client_settings import clients_with_files, settings_path
 from ..deploy.machine.errors import DeployError, PortInUseError, check_operating_system
-from ..deploy.machine.layout import ClusterLayout, check_broker_config, check_new_folder
+from ..deploy.machine.layout import BUCKET_FOLDER, ClusterLayout, check_broker_config, check_new_folder
 from ..deploy.machine.node_process import ProcessState
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.registry_extra import check_registry_extra
@@ -146,7 +146,7 @@ def up(
         check_ports(options.plan())
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with lock(folder):
-        is_existing = exists(folder)
+        is_existing, had_bucket = exists(folder), (folder / BUCKET_FOLDER).exists()
         cluster = existing_cluster(folder, options) if is_existing else StandingCluster.create(folder, options.plan())
         states = cluster.states()
         is_new_start = all(states[spec.name] is ProcessState.DOWN for spec in cluster.layout.nodes)
@@ -162,10 +162,8 @@ def up(
                     f"{error}; stop that program first, because the cluster in {folder} cannot change its ports"
                 ) from error
             except BaseException:
-                if (
-                    settings or bucket
-                ) and not is_existing:  # it has no records yet, and would keep a wrong setting for good
-                    remove(folder)
+                if (settings or bucket) and not is_existing:  # it would keep a wrong setting for good
+                    remove(folder, keeps_bucket=had_bucket)  # that may be all that is left of an earlier cluster
                 raise
         else:
             _start_companions(cluster)

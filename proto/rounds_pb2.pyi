@@ -26,11 +26,32 @@ class Round(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class TopicDefaultsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NUMBER_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     TAILS_FIELD_NUMBER: _builtins.int
+    TOPIC_DEFAULTS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """the end offset of its metadata"""
     time_ms: _builtins.int
@@ -43,6 +64,10 @@ class Round(_message.Message):
     def tails(self) -> _containers.RepeatedCompositeFieldContainer[Global___RoundTail]:
         """oldest first"""
 
+    @_builtins.property
+    def topic_defaults(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """in the file of the broker that has made it"""
+
     def __init__(
         self,
         *,
@@ -51,10 +76,11 @@ class Round(_message.Message):
         records: _abc.Iterable[_metadata_pb2.MetadataRecord] | None = ...,
         partitions: _abc.Iterable[Global___RoundPartition] | None = ...,
         tails: _abc.Iterable[Global___RoundTail] | None = ...,
+        topic_defaults: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["number", b"number", "partitions", b"partitions", "records", b"records", "tails", b"tails", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["number", b"number", "partitions", b"partitions", "records", b"records", "tails", b"tails", "time_ms", b"time_ms", "topic_defaults", b"topic_defaults"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -83,7 +109,7 @@ class RoundPartition(_message.Message):
     first_round: _builtins.int
     """what the tails of earlier rounds have of this partition does not count"""
     is_left_out: _builtins.bool
-    """its topic has remote.log.copy.disable"""
+    """its topic has remote.log.copy.disable, or a restore was told to leave it out"""
     def __init__(
         self,
         *,
@@ -335,8 +361,11 @@ class RestorePlan(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     OLD_CLUSTER_ID_FIELD_NUMBER: _builtins.int
     RACKS_FIELD_NUMBER: _builtins.int
+    NEWEST_NUMBER_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     old_cluster_id: _builtins.str
+    newest_number: _builtins.int
+    """of the old cluster's rounds at that time; a later one shows that it still runs"""
     @_builtins.property
     def round(self) -> Global___Round: ...
     @_builtins.property
@@ -350,10 +379,11 @@ class RestorePlan(_message.Message):
         cluster_id: _builtins.str = ...,
         old_cluster_id: _builtins.str = ...,
         racks: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
+        newest_number: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["round", b"round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "round", b"round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "newest_number", b"newest_number", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "round", b"round"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

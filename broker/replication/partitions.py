@@ -108,7 +108,7 @@ class Partitions:
             self.by_key, clock, self._registered_epoch, high_watermark_delay_ms, self._leader_quota
         )
         self._log_dirs = log_dirs
-        self._topic_defaults = topic_defaults
+        self.topic_defaults: Final = topic_defaults
         self._tick_ms = tick_ms
         self._on_fatal = on_fatal
         self._full_brokers = full_brokers
@@ -524,7 +524,7 @@ class Partitions:
     def _configs_of(self, name: str, topic_id: TopicId) -> tuple[TopicConfig, LogConfig]:
         configs = self._configs.get(topic_id)
         if configs is None:
-            config = self._image.topic_config(name, self._topic_defaults, self.broker_id)
+            config = self._image.topic_config(name, self.topic_defaults, self.broker_id)
             configs = self._configs[topic_id] = config, LogConfig.from_topic_config(config)
             self.flushes_before_acks |= configs[1].flush_messages is not None
         return configs

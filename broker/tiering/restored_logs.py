@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -96,6 +96,13 @@ class RestoredPartition:
             if log.topic_partition.topic == TRANSACTIONS_TOPIC:
                 _fence_producers(log, leader_epoch, now_ms)
 
+    @contextmanager
+    def named_in_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except UnreadableObjectError as error:
+            raise type(error)(f"{self.logs[0].topic_partition}: {error}") from None
+
     def _incomplete(self) -> DamagedObjectError:
         return DamagedObjectError(f"nothing has offset {self.complete_below} of {self.logs[0].topic_partition}")
 
@@ -106,11 +113,13 @@ async def write_logs(
     """:raises UnreadableObjectError: the round is not complete. :raises KafkaError: the bucket or a disk has failed."""
 
     async def begin(partition: RestoredPartition) -> list[tuple[RestoredPartition, Block]]:
-        await partition.begin(store)
-        return [(partition, block) for block in await partition.blocks(store)]
+        with partition.named_in_errors():
+            await partition.begin(store)
+            return [(partition, block) for block in await partition.blocks(store)]
 
     async def get_block(partition: RestoredPartition, block: Block) -> tuple[RestoredPartition, Block, bytes]:
-        block.check(data := await store.get(block.key, block.position, block.position + block.size_bytes))
+        with partition.named_in_errors():
+            block.check(data := await store.get(block.key, block.position, block.position + block.size_bytes))
         return partition, block, data[: block.records_bytes]
 
     async def get_tail(tail: RoundTail) -> tuple[int, Tail]:

@@ -32,7 +32,7 @@ from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundRespon
 from ...transport.cancellation import end_tasks
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
-from ..bucket.round_objects import RoundName, encode
+from ..bucket.round_objects import ROUNDS, RoundName, encode, round_of_tail
 from ..membership.metadata_follower import MetadataFollower
 from ..peers.links import Links, ask
 from ..replication.partitions import Partitions
@@ -48,6 +48,7 @@ BEHIND_MS: Final = 30_000
 """A round that is this late is a fault."""
 FULL_EVERY_MS: Final = 3_600_000
 _HOLD_MS_MAX: Final = 1_000
+_FULL_AGAIN_ROUNDS: Final = 6
 _RETRY_MS: Final = 250
 _RETRY_MS_MAX: Final = 4_000
 _PUT_MS_MAX: Final = 300_000
@@ -89,6 +90,8 @@ class Rounds:
         self._submit = submit
         self._lock = asyncio.Lock()
         self._claimed = -1  # the last number, if nobody else has claimed one since `last`
+        self._abandoned: set[int] = set()  # numbers that it has claimed, and whose rounds it will never put
+        self._full_from_ms = 0  # monotonic; until then, rounds continue the last one if they can
         self._hold_ms = HOLD_MS
         self._current_since_ms = self._clock.monotonic_ms()  # or since when this broker makes the rounds
         self._error = ""
@@ -165,7 +168,10 @@ class Rounds:
         """Returns the wall time up to which the bucket has everything."""
         leaders, now_ms = _leaders(image), self._clock.wall_ms()
         last = self.last if image.round_number == self._claimed else None
-        is_full = last is None or not 0 <= now_ms - last.full_ms < min(FULL_EVERY_MS, self._config.backup_retention_ms)
+        is_full = last is None or (
+            not 0 <= now_ms - last.full_ms < min(FULL_EVERY_MS, self._config.backup_retention_ms)
+            and self._clock.monotonic_ms() >= self._full_from_ms
+        )
         hold_ms = int(self._hold_ms * self._partitions.timeout_factor)
         request = RoundRequest(cut_id=int.from_bytes(os.urandom(8)), round=image.end_offset, hold_ms=hold_ms)
         prepared = await self._ask_all(leaders, request, RoundRequest.PREPARE)
@@ -178,8 +184,16 @@ class Rounds:
         if _epochs(self._metadata.image) != _epochs(image):
             raise RoundError("partitions or their leaders have changed during the round")
         before = Round() if last is None or is_full else last.state
-        responses = await self._put_tails(image, before, request.cut_id)
-        state = Round(number=image.end_offset, time_ms=now_ms, tails=before.tails)
+        await self._delete_abandoned_tails()
+        try:
+            responses = await self._put_tails(image, before, request.cut_id)
+        except KafkaError:
+            self._abandoned.add(image.end_offset)
+            if is_full:  # it may need more than tails can hold, for example behind a transaction that stays open
+                self._full_from_ms = self._clock.monotonic_ms() + _FULL_AGAIN_ROUNDS * self._config.backup_interval_ms
+            raise
+        defaults = self._partitions.topic_defaults
+        state = Round(number=image.end_offset, time_ms=now_ms, tails=before.tails, topic_defaults=defaults)
         for response in responses:
             state.partitions.extend(response.partitions)
             state.tails.extend(response.tails)
@@ -215,6 +229,14 @@ class Rounds:
         self._claimed = image.end_offset
         if not await self._metadata.wait_for(response.metadata_end_offset, self._step_ms):
             raise RoundError("the metadata are behind")
+
+    async def _delete_abandoned_tails(self) -> None:
+        """While one broker keeps failing, the others put their tails again and again, and no sweep runs."""
+        if self._abandoned:
+            for key in [key async for key, _ in self._bucket.list(self._bucket.prefix + ROUNDS)]:
+                if round_of_tail(key) in self._abandoned:
+                    await self._bucket.delete(key)
+            self._abandoned.clear()
 
     async def _put_tails(self, image: MetadataImage, before: Round, cut_id: int) -> list[RoundResponse]:
         entries = {(each.topic_id, each.partition): each for each in before.partitions}

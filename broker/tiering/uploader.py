@@ -180,7 +180,10 @@ class Uploader:
     async def _next_record(self, old: RemoteLogRecord) -> RemoteLogRecord | None:
         partition, log = self.partition, self._log
         if old.recovery_offset != self._host.recovery.offset:
-            return await self._adopt(old)
+            new = await self._adopt(old)
+            # Rounds from before the recovery may have higher generations, and must not settle the objects to come.
+            new.generation = max(new.generation, self._host.recovery.offset)
+            return new
         if old.is_tiered and old.end_offset < log.log_start_offset:
             raise DamagedObjectError(f"offsets {old.end_offset} to {log.log_start_offset - 1} are in no object")
         if partition.config.remote_log_copy_disable and not partition.config.tiered:

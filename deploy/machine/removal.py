@@ -27,12 +27,12 @@ from .standing_cluster import LOCK_FILE, StandingCluster, exists, no_cluster, re
 _NODE_FOLDER: Final = re.compile(rf"({BROKER}|{CONTROLLER}|{COMBINED}|{REGISTRY})-[1-9][0-9]*")
 
 
-def remove(folder: Path) -> list[str]:
+def remove(folder: Path, *, keeps_bucket: bool = False) -> list[str]:
     """Removes the cluster, and its folder if that is then empty. Returns the names of the files that remain.
 
     :raises ClusterStateError: there is no cluster of Klamm, or it is running
     """
-    return _remove(folder, removable_folders(folder))
+    return _remove(folder, removable_folders(folder) - ({folder / BUCKET_FOLDER} if keeps_bucket else set()))
 
 
 def removable_folders(folder: Path) -> set[Path]:

@@ -38,6 +38,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--config", type=Path, action="append", default=[], metavar="FILE")
     parser.add_argument("--broker", type=broker, action="append", default=[], metavar="ID[:RACK]")
     parser.add_argument("--setting", action="append", default=[], metavar="NAME=VALUE")
+    parser.add_argument("--leave-out", action="append", default=[], metavar="TOPIC")
     parser.add_argument("--at", type=time, metavar="TIME")
     for option in ("--cluster", "--join", "--take-over-for"):
         parser.add_argument(option, metavar="ID")
@@ -99,7 +100,7 @@ async def _run(machine: Machine, given: argparse.Namespace) -> None:
     if cluster_id is None:
         if given.join is None:
             restored = await machine.restore(
-                given.cluster, at_ms=given.at, racks=dict(given.broker), on_skipped=skipped
+                given.cluster, at_ms=given.at, racks=dict(given.broker), left_out=given.leave_out, on_skipped=skipped
             )
         else:
             restored = await machine.join(given.join)
@@ -119,7 +120,7 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
     print(f"Open transactions were aborted ({restored.aborted_count} markers). Restart all clients.")
     left_out = {image.topic_names[TopicId(bytes=each.topic_id)] for each in plan.round.partitions if each.is_left_out}
     if left_out:
-        print(f"These topics lack the records that remote.log.copy.disable has kept out: {', '.join(sorted(left_out))}")
+        print(f"These topics lack records (--leave-out or remote.log.copy.disable): {', '.join(sorted(left_out))}")
     voters = {each for config, _ in machine.controllers for each in config.voters}
     if url and (len(plan.racks) > len(machine.brokers) or not 0 < len(machine.controllers) >= len(voters)):
         print(

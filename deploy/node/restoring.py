@@ -14,7 +14,7 @@ It changes nothing below the old cluster's prefix.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -48,6 +48,7 @@ from ...cluster.image import MetadataImage
 from ...cluster.process.file_system import FileSystem, write_file_atomically
 from ...cluster.process.folder_owner import LOCK
 from ...cluster.process.system_clock import SystemClock
+from ...cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER, config_record
 from ...cluster.security.scram_credential import ScramCredential
 from ...controller.active_controller import new_cluster_id
 from ...controller.config import ControllerConfig
@@ -88,9 +89,11 @@ class Machine:
         *,
         at_ms: int | None = None,
         racks: Mapping[int, str] | None = None,
+        left_out: Collection[str] = (),
         on_skipped: Callable[[RoundName, Exception], None] = lambda *_: None,
     ) -> Restored:
         """Restores the newest complete round up to `at_ms`. `racks` has the brokers of other machines, by id.
+        The topics `left_out` come back without their records.
 
         :raises RecoveryError: there is none, or a folder has data. :raises KafkaError: the bucket or a disk has failed.
         """
@@ -104,14 +107,29 @@ class Machine:
             usable = [each for each in names if each not in tried and (at_ms is None or each.time_ms <= at_ms)]
             if not usable:
                 wanted = "complete round" + ("" if at_ms is None else f" from {shown_time(at_ms)} or before")
-                raise RecoveryError(f"the bucket has no {wanted} of the cluster {cluster_id}; see --list")
+                way_out = "--leave-out restores all but a damaged topic" if tried else "see --list"
+                raise RecoveryError(f"the bucket has no {wanted} of the cluster {cluster_id}; {way_out}")
             tried.add(name := usable[-1])
             try:
                 state = decode(Round, name.key, await self.store.get(name.key))
                 plan = RestorePlan(round=state, cluster_id=new_cluster_id(), old_cluster_id=cluster_id, racks=racks)
+                plan.newest_number = names[-1].number
+                self._adjust(plan.round, left_out)
                 return await self._carry_out(plan, is_first=True)
             except UnreadableObjectError as error:
                 on_skipped(name, error)
+
+    def _adjust(self, state: Round, left_out: Collection[str]) -> None:
+        """Defaults that only the old brokers' files had become cluster-wide ones, or retention would delete history."""
+        image = image_of(state)
+        for name, value in sorted(state.topic_defaults.items()):
+            if name not in image.cluster_config() and not any(name in each.topic_defaults for each, _ in self.brokers):
+                state.records.append(config_record(CONFIG_RESOURCE_BROKER, CLUSTER_RESOURCE_NAME, name, value))
+        if unknown := sorted(set(left_out) - image.topics.keys()):
+            raise RecoveryError(f"the round of {shown_time(state.time_ms)} has no topic {unknown[0]!r} to leave out")
+        for entry in state.partitions:
+            entry.is_left_out |= image.topic_names[TopicId(bytes=entry.topic_id)] in left_out
+            entry.first_round *= not entry.is_left_out
 
     async def join(self, cluster_id: str) -> Restored:
         """Restores further nodes of the new cluster with this id. It raises the errors of `restore`."""
@@ -223,9 +241,21 @@ class Machine:
 
 
 async def take_over(store: Store, cluster_id: str) -> None:
-    """Lets a restored cluster delete what it does not need of the old one, and of those that the old one owned."""
-    old_id = _origin(await list_keys(store, f"{cluster_id}/{ROUNDS}"), cluster_id)
-    for each in (*named_clusters(await list_keys(store, f"{old_id}/{ROUNDS}"), old_id, OWNS), old_id):
+    """Lets a restored cluster delete what it does not need of the old one, and of those that the old one owned.
+
+    :raises RecoveryError: the old one has run since the restore, or belongs to another cluster by now.
+    """
+    keys = await list_keys(store, "")
+    old_id = _origin(keys, cluster_id)
+    plan = decode(RestorePlan, key := f"{cluster_id}/{RESTORED_FROM}{old_id}", await store.get(key))
+    if newer := [each for each in round_names(keys) if each.cluster_id == old_id and each.number > plan.newest_number]:
+        raise RecoveryError(
+            f"the cluster {old_id} has run since the restore, up to {shown_time(newer[-1].time_ms)}, so it was not "
+            "taken over. If it is gone for good now, restore it again"
+        )
+    if owners := {key.partition("/")[0] for key in keys if key.endswith(f"/{OWNS}{old_id}")} - {cluster_id}:
+        raise RecoveryError(f"the cluster {min(owners)} has already taken over {old_id}, and needs its objects")
+    for each in (*named_clusters(keys, old_id, OWNS), old_id):
         await Bucket(store, cluster_id).put(f"{cluster_id}/{OWNS}{each}", b"")
 
 

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from klamm.broker.bucket.round_objects import round_names
@@ -306,3 +307,100 @@ def test_a_cluster_that_is_restored_twice_keeps_its_history_and_then_cleans_up_a
         assert all(key.startswith(prefix) and "/logs/" not in key for key in it.bucket.objects)
 
     run(scenario, retention_ms=0)
+
+
+def test_a_cluster_that_has_run_since_the_restore_or_has_an_owner_is_not_taken_over() -> None:
+    async def scenario(it: Cluster) -> None:
+        async def restored(number: int) -> str:
+            machine = machine_of(empty_cluster(it.world, number, range(number, number + 1)))
+            return (await machine.restore()).plan.cluster_id
+
+        rehearsal = await restored(5)
+        await it.create()
+        await it.back_up()
+        with pytest.raises(RecoveryError, match="has run since"):
+            await take_over(it.bucket, rehearsal)
+        it.lose()
+        first, second = await restored(6), await restored(7)
+        await take_over(it.bucket, first)
+        with pytest.raises(RecoveryError, match="already"):
+            await take_over(it.bucket, second)
+        assert [key.partition("/")[0] for key in it.bucket.objects if "/owns-" in key] == [first]
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_the_retention_of_the_old_files_outlasts_them() -> None:
+    async def scenario(it: Cluster) -> None:
+        it.world.broker_properties["log.retention.ms"] = "-1"
+        it.world.brokers[1].kill()
+        it.world.brokers[1].start()
+        await it.create()
+        await it.back_up()
+        del it.world.broker_properties["log.retention.ms"]
+        restored = await machine_of(it.lose().world).restore()
+        assert restored.image.topic_config("t").retention_ms == -1
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_a_topic_with_a_damaged_object_can_be_left_out() -> None:
+    async def scenario(it: Cluster) -> None:
+        for name in ("t", "damaged"):
+            await it.create({"segment.bytes": "1000"}, name)
+            await it.write(range(18), name)
+        await asyncio.sleep(25)
+        last = rounds_of(it.world).last
+        assert last is not None
+        del it.bucket.objects[min(key for key in it.bucket.objects if last.image.topics["damaged"].topic_id.hex in key)]
+        other, errors = it.lose(), []
+        with pytest.raises(RecoveryError, match="--leave-out"):
+            await machine_of(other.world).restore(on_skipped=lambda _, error: errors.append(str(error)))
+        assert "damaged-0" in errors[0]
+        await machine_of(other.world).restore(left_out=["damaged"])
+        await start(other.world)
+        await other.write(range(18, 19), "damaged")
+        assert await other.values() == numbered(range(18))
+        assert await other.values(TopicPartition("damaged", 0)) == {18: 18}
+
+    run(scenario, retention_ms=0)
+
+
+@pytest.mark.full
+def test_rounds_that_keep_failing_do_not_fill_the_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(it: Cluster) -> None:
+        for broker_id in (1, 2):
+            await it.create(name=f"on-{broker_id}", on=broker_id)
+        server = it.world.brokers[2].server
+        assert server is not None and server.components.tiering is not None
+        monkeypatch.setattr(server.components.tiering.rounds._cuts, "_put_tail", AsyncMock(side_effect=BucketError("")))
+        await it.write(range(3), "on-1")
+        puts = it.bucket.calls["put"]
+        await asyncio.sleep(60)
+        assert it.bucket.calls["put"] > puts + 10 and sum("/tail-" in key for key in it.bucket.objects) <= 1
+
+    run(scenario, brokers=2)
+
+
+@pytest.mark.full
+def test_rounds_go_on_behind_an_open_transaction_that_no_full_round_can_hold(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.broker.tiering.cuts.BACKLOG_BYTES_MAX", 1_000)
+    monkeypatch.setattr("klamm.broker.tiering.rounds.FULL_EVERY_MS", 30_000)
+
+    async def scenario(it: Cluster) -> None:
+        async def work() -> None:
+            arguments: Any = {"transactional_id": "x", "transaction_timeout_ms": 600_000}
+            async with AsyncProducer(bootstrap_servers=it.world.bootstrap_servers, **arguments) as producer:
+                await producer.begin_transaction()
+                for _ in range(60):
+                    await producer.send_and_wait("t", bytes(100))
+                    await asyncio.sleep(2)
+                    assert not it.is_behind()
+                await producer.abort_transaction()
+
+        await it.create()
+        await as_client(it.world, work())
+
+    run(scenario)
