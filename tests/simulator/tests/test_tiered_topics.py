@@ -275,6 +275,7 @@ def test_rule_17_a_power_cut_does_not_cost_the_producers_of_the_history() -> Non
     async def scenario(it: Tiered) -> None:
         await it.write(1, settles=False)
         await it.write(30)
+        it.leader_node.disk.sync_folder(it.leader.log.directory)  # otherwise the deleted segments come back
         with patch.object(it.world.disk_random, "random", return_value=0.0):  # what is not synced is lost
             (node := it.leader_node).cut_power()
         node.start()
