@@ -50,6 +50,7 @@ class Replicas:
         committed = Offset(disk.log.log_end_offset if disk.high_watermark is None else disk.high_watermark)
         replica = SimpleNamespace(
             log=disk.log,
+            start_offset=disk.log.log_start_offset,
             topic_id_partition=SimpleNamespace(topic_id=TOPIC_ID),
             high_watermark=committed,
             last_stable_offset=disk.log.last_stable_offset(committed),
