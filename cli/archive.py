@@ -115,7 +115,7 @@ def restore(
         bool, _for_bucket("Only show the clusters and the times of their rounds.", None, "--list")
     ] = False,
     leave_out: Annotated[
-        list[str] | None, _for_bucket("A topic with damaged objects: it comes back empty. Can be repeated.", "TOPIC")
+        list[str] | None, _for_bucket("A topic whose damaged objects stop the restore. Can be repeated.", "TOPIC")
     ] = None,
     take_over: Annotated[
         bool, _for_bucket("The old cluster is gone for good: the new one may delete its objects.", None, "--take-over")

@@ -63,7 +63,7 @@ def tiering_error(
         )
     if is_internal_topic(name) or config.delay_topic_id:
         return f"{name!r} holds the brokers' own state, so it cannot have {REMOTE_STORAGE_ENABLE}=true"
-    if config.compacted:
+    if (config if was_on else TopicConfig.resolve({**after, REMOTE_STORAGE_ENABLE: "false"}, defaults)).compacted:
         return "Remote log storage only supports topics with cleanup.policy=delete or an empty cleanup.policy."
     for unit, whole, local, lag in (
         ("ms", config.retention_ms, config.kept_on_disk_ms, config.remote_copy_lag_ms),

@@ -271,7 +271,7 @@ _DEFINITIONS: Final = (
         -1,
         0,
         "log.remote.copy.lag.ms",
-        "How long the records of a tiered topic wait before they count as uploaded. -1 means the local retention.",
+        "How long the records of a tiered topic wait for their upload. -1 means the local retention.",
     ),
     ConfigKey(
         "remote.log.copy.disable",
@@ -529,6 +529,8 @@ def _resolve(overrides: tuple[tuple[str, str], ...], cluster_defaults: tuple[tup
     """Cached: every decision about a partition asks for it, and topics have few different settings."""
     topic, cluster = dict(overrides), dict(cluster_defaults)
     values = {key.name.replace(".", "_"): _resolved(key, topic, cluster) for key in _DEFINITIONS}
+    if values["remote_storage_enable"] and "cleanup.policy" not in topic:  # a new default must not compact its history
+        values["cleanup_policy"] = str(values["cleanup_policy"]).removeprefix("compact").lstrip(",")
     return TopicConfig(**values)  # type: ignore[arg-type]
 
 

@@ -14,8 +14,10 @@ import zlib
 from collections.abc import Iterable
 from typing import Final, NamedTuple, TypeVar
 
+from crc32c import crc32c
+
 from ...cluster.image import MetadataImage
-from ...proto.rounds_pb2 import RestorePlan, Round
+from ...proto.rounds_pb2 import RestorePlan, Round, RoundTail, Tail
 from .store import DamagedObjectError
 
 ROUNDS: Final = "rounds/"
@@ -71,6 +73,13 @@ def decode(kind: type[Stored], key: str, data: bytes) -> Stored:
         return kind.FromString(zlib.decompress(data, wbits=31))
     except zlib.error:
         raise DamagedObjectError(f"{key} is damaged") from None
+
+
+def decode_tail(entry: RoundTail, data: bytes) -> Tail:
+    """:raises DamagedObjectError: it fails its checksum."""
+    if crc32c(data) != entry.crc:
+        raise DamagedObjectError(f"{entry.key} fails its checksum")
+    return Tail.FromString(data)
 
 
 def image_of(state: Round) -> MetadataImage:

@@ -12,8 +12,6 @@ from contextlib import aclosing, contextmanager
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from crc32c import crc32c
-
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId
 from ...proto.records.batch import batches, filler
@@ -22,6 +20,7 @@ from ...proto.rounds_pb2 import Round, RoundPartition, RoundTail, Tail
 from ...transport.cancellation import end_tasks
 from ..bucket.object_list import ObjectList, read_footer
 from ..bucket.objects import Block
+from ..bucket.round_objects import decode_tail
 from ..bucket.store import DamagedObjectError, Store, UnreadableObjectError
 from ..coordination.batches import decode_batch, encode_batch
 from ..log.partition_log import PartitionLog
@@ -123,9 +122,7 @@ async def write_logs(
         return partition, block, data[: block.records_bytes]
 
     async def get_tail(tail: RoundTail) -> tuple[int, Tail]:
-        if crc32c(data := await store.get(tail.key)) != tail.crc:
-            raise DamagedObjectError(f"{tail.key} fails its checksum")
-        return tail.round, Tail.FromString(data)
+        return tail.round, decode_tail(tail, await store.get(tail.key))
 
     blocks = [
         block async for found in _in_order(partial(begin, each) for each in partitions.values()) for block in found

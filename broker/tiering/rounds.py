@@ -19,7 +19,9 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
+from random import Random
 from typing import Final, NamedTuple
 
 from ...cluster.image import MetadataImage
@@ -32,7 +34,8 @@ from ...proto.rounds_pb2 import Round, RoundPartition, RoundRequest, RoundRespon
 from ...transport.cancellation import end_tasks
 from ..bucket.bucket import Bucket
 from ..bucket.config import BucketConfig
-from ..bucket.round_objects import ROUNDS, RoundName, encode, round_of_tail
+from ..bucket.round_objects import ROUNDS, RoundName, decode, decode_tail, encode, round_of_tail
+from ..bucket.store import BucketError, UnreadableObjectError
 from ..membership.metadata_follower import MetadataFollower
 from ..peers.links import Links, ask
 from ..replication.partitions import Partitions
@@ -138,6 +141,20 @@ class Rounds:
         await self._make_if_due()
         return ForwardedResponse()
 
+    async def scrub(self, random: Random) -> None:
+        """Checks the last round and one of its tails. If one is lost, the next round is full."""
+        async with self._lock:
+            if self.is_in_charge and (last := self.last) is not None:
+                try:
+                    decode(Round, last.name.key, await self._bucket.get(last.name.key))
+                    for tail in random.sample(list(last.state.tails), min(1, len(last.state.tails))):
+                        decode_tail(tail, await self._bucket.get(tail.key))
+                except UnreadableObjectError as error:
+                    logger.error("round_unreadable error=%s", error)
+                    self.last = None
+                except BucketError:  # the check of the bucket reports that
+                    return
+
     def report(self) -> None:
         now_ms, problems = self._clock.monotonic_ms(), self._partitions.problems
         if not self.is_in_charge:
@@ -184,7 +201,8 @@ class Rounds:
         if _epochs(self._metadata.image) != _epochs(image):
             raise RoundError("partitions or their leaders have changed during the round")
         before = Round() if last is None or is_full else last.state
-        await self._delete_abandoned_tails()
+        with suppress(BucketError):  # the backup matters more
+            await self._delete_abandoned_tails()
         try:
             responses = await self._put_tails(image, before, request.cut_id)
         except KafkaError:

@@ -260,6 +260,7 @@ class Tiering:
                 history.note(block, None)
             except BucketError as error:
                 history.note(block, error)
+        await self.rounds.scrub(self._random)
 
     # --- the status ------------------------------------------------------------------------------------------
 

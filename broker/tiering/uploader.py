@@ -315,6 +315,11 @@ class Uploader:
             except UnreadableObjectError:
                 continue
             if partition.continues(name.end_offset, footer.entry.blocks[-1].leader_epoch):
+                if footer.is_tiered and not (partition.config.tiered or partition.config.remote_log_delete_on_disable):
+                    raise BucketError(
+                        f"{partition.topic} was tiered before the recovery; set remote.storage.enable=true to get its "
+                        "history back, or remote.log.delete.on.disable=true to give it up"
+                    )
                 new = self._record(old, [*footer.earlier, footer.entry], max(old.start_offset, footer.start_offset))
                 new.generation = name.generation
                 new.is_tiered = partition.config.tiered and (old.is_tiered or footer.is_tiered)

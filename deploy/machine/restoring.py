@@ -32,7 +32,7 @@ def replace_all_disks(layout: ClusterLayout, processes: ClusterProcesses, url: s
 
     :raises ClusterStateError: the restore has failed
     """
-    options = [*options, *prepare_restore(layout, processes), "--take-over"]
+    options = [*options, *prepare_restore(layout, processes), "--take-over", "--old-is-down"]
     with suppress(FileNotFoundError):  # the bucket may have other clusters
         text = (layout.brokers[0].data_folder / "meta.properties").read_text(encoding="utf-8")
         options += [f"--cluster={each}" for each in re.findall(r"^cluster\.id=(.+)", text, re.MULTILINE)]

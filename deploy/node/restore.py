@@ -11,6 +11,7 @@ import sys
 from collections.abc import Sequence
 from datetime import datetime
 from pathlib import Path
+from typing import Final
 
 from ...broker.bucket.bucket import open_store
 from ...broker.bucket.config import BucketConfig
@@ -30,6 +31,9 @@ from ...proto.identifiers import TopicId
 from .restoring import Machine, Restored, list_keys, shown_time, take_over
 from .survey import load_roles
 
+_SILENCE_MS: Final = 30_000
+"""Three times the usual interval of rounds."""
+
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Runs the command; returns its exit code. cli/archive.py explains the options."""
@@ -42,7 +46,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--at", type=time, metavar="TIME")
     for option in ("--cluster", "--join", "--take-over-for"):
         parser.add_argument(option, metavar="ID")
-    for option in ("--take-over", "--list", "--testing"):
+    for option in ("--take-over", "--list", "--testing", "--old-is-down"):
         parser.add_argument(option, action="store_true")
     add_option(parser)
     given = parser.parse_args(arguments)
@@ -107,10 +111,14 @@ async def _run(machine: Machine, given: argparse.Namespace) -> None:
         _describe(restored, machine, given.url if given.join is None else None)
         cluster_id = restored.plan.cluster_id
     if given.take_over or given.take_over_for:
-        await take_over(machine.store, cluster_id)
+        await take_over(machine.store, cluster_id, 0 if given.old_is_down else _SILENCE_MS, _say_waiting)
         print("After its first round, the new cluster deletes the old one's rounds, and the objects it does not need.")
     else:
         print(f"The old cluster's objects are only read. If it is gone for good, add --take-over-for={cluster_id}.")
+
+
+def _say_waiting(wait_ms: int) -> None:
+    print(f"Waiting {wait_ms / 1000:.0f} s to see whether the old cluster still makes rounds.", flush=True)
 
 
 def _describe(restored: Restored, machine: Machine, url: str | None) -> None:

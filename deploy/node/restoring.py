@@ -13,6 +13,7 @@ It changes nothing below the old cluster's prefix.
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack
@@ -240,14 +241,23 @@ class Machine:
             write_recovered(recovery, folders, secrets.token_hex(8), voters.values())
 
 
-async def take_over(store: Store, cluster_id: str) -> None:
+async def take_over(
+    store: Store, cluster_id: str, silence_ms: int = 0, on_wait: Callable[[int], None] = lambda _: None
+) -> None:
     """Lets a restored cluster delete what it does not need of the old one, and of those that the old one owned.
+
+    It first waits until the old one's last round is `silence_ms` old.
 
     :raises RecoveryError: the old one has run since the restore, or belongs to another cluster by now.
     """
     keys = await list_keys(store, "")
     old_id = _origin(keys, cluster_id)
     plan = decode(RestorePlan, key := f"{cluster_id}/{RESTORED_FROM}{old_id}", await store.get(key))
+    last_ms = max((each.time_ms for each in round_names(keys) if each.cluster_id == old_id), default=0)
+    if (wait_ms := min(last_ms + silence_ms - SystemClock().wall_ms(), silence_ms)) > 0:
+        on_wait(wait_ms)
+        await asyncio.sleep(wait_ms / 1000)
+        keys = await list_keys(store, "")
     if newer := [each for each in round_names(keys) if each.cluster_id == old_id and each.number > plan.newest_number]:
         raise RecoveryError(
             f"the cluster {old_id} has run since the restore, up to {shown_time(newer[-1].time_ms)}, so it was not "

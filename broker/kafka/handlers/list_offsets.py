@@ -6,7 +6,7 @@
     5    OFFSET_NOT_AVAILABLE until a new leader knows the high watermark (KIP-207); before, LEADER_NOT_AVAILABLE
     6    flexible
     7    timestamp -3: the record with the largest timestamp (KIP-734)
-    8    timestamp -4: the earliest offset on the local disk (KIP-405), which here is the log start offset
+    8    timestamp -4: the earliest offset on the local disk (KIP-405)
     9    timestamp -5: the last offset in tiered storage (KIP-1005)
     10   time-out, for tiered storage; a look-up here waits at most 5 s for each download
     11   timestamp -6: the first offset not yet in tiered storage (KIP-1023)

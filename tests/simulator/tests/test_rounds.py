@@ -316,10 +316,9 @@ def test_a_cluster_that_has_run_since_the_restore_or_has_an_owner_is_not_taken_o
             return (await machine.restore()).plan.cluster_id
 
         rehearsal = await restored(5)
-        await it.create()
-        await it.back_up()
+        await it.create()  # its next round has yet to come
         with pytest.raises(RecoveryError, match="has run since"):
-            await take_over(it.bucket, rehearsal)
+            await take_over(it.bucket, rehearsal, 30_000)
         it.lose()
         first, second = await restored(6), await restored(7)
         await take_over(it.bucket, first)
@@ -402,5 +401,18 @@ def test_rounds_go_on_behind_an_open_transaction_that_no_full_round_can_hold(mon
 
         await it.create()
         await as_client(it.world, work())
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_an_idle_cluster_replaces_a_round_that_has_lost_its_tail() -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.create()
+        await it.write(range(5))
+        await it.back_up()
+        del it.bucket.objects[max(key for key in it.bucket.objects if "/tail-" in key)]
+        await asyncio.sleep(75)
+        assert await (await it.restored()).values() == numbered(range(5))
 
     run(scenario)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from random import Random
 from typing import Any, Final
 from unittest.mock import patch
 
@@ -12,6 +13,7 @@ import pytest
 from klamm.broker.bucket.object_list import read_unlisted_footer
 from klamm.broker.bucket.objects import Name
 from klamm.broker.bucket.store import DamagedObjectError, Listed
+from klamm.broker.membership.metadata_store import COPY_FILE
 from klamm.broker.replication.partition import Partition
 from klamm.broker.tiering.tiering import Tiering
 from klamm.client import AsyncAdmin, AsyncConsumer, AsyncProducer, ConfigResource, NewTopic
@@ -20,6 +22,7 @@ from klamm.proto.errors import CorruptRecordError, ErrorCode, InvalidConfigurati
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems import is_fault
 from klamm.proto.problems_pb2 import ProblemKind
+from simulator.damage.lost_quorum import recover
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, simulate
 
 T: Final = TopicPartition("t", 0)
@@ -409,5 +412,28 @@ def test_b1_a_repair_keeps_the_history_of_a_topic_that_was_once_compacted() -> N
         history.damaged[next(each for each in history.object_list().blocks_from(0) if each.key == key)] = "lost"
         await asyncio.sleep(5)
         assert it.leader.remote.newest[-1].key != key and await it.read() == list(range(50))
+
+    with_topic(scenario, brokers=1)
+
+
+def test_b1_a_recovery_that_has_lost_the_settings_keeps_the_history_until_somebody_decides() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(60)
+        world, node, keys = it.world, it.leader_node, it.object_keys()
+        for each in world.nodes:
+            each.kill()
+        world.damage.is_quorum_lost = True
+        world.controllers[1].disk.wipe()
+        node.disk.remove(f"/simulated/broker/{COPY_FILE}")
+        recover(world, Random(0))
+        for each in world.nodes:
+            each.start()
+        await asyncio.sleep(20)
+        await it.configure({"retention.ms": "-1"})
+        await asyncio.sleep(60)
+        assert ProblemKind.UPLOADS_BEHIND in it.problems() and it.object_keys() == keys
+        await it.configure({"remote.storage.enable": "true"})
+        await asyncio.sleep(20)
+        assert await it.read() == list(range(60)) and not it.problems()
 
     with_topic(scenario, brokers=1)

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from harness.metadata_cluster import MetadataCluster
 from klamm.cluster.remote_log import SYSTEM_ENABLE, tiering_error
+from klamm.cluster.topic_config import TopicConfig
 from klamm.controller.decisions.state import ControllerState
 from klamm.proto.bucket_pb2 import RemoteBlock, RemoteLogRecord, RemoteObject
 from klamm.proto.command_pb2 import BrokerFileCommand, CommitRemoteLogCommand
@@ -104,3 +105,9 @@ def test_the_settings_follow_kafka(before: dict[str, str], after: dict[str, str]
 def test_tiering_needs_a_bucket_and_a_topic_of_users() -> None:
     assert "remote.log.storage.url" in str(tiering_error("t", {}, ON, {}))
     assert tiering_error("__consumer_offsets", {}, ON, {SYSTEM_ENABLE: "true"}) is not None
+
+
+def test_a_default_of_compaction_keeps_a_topic_from_being_tiered_but_does_not_reach_one_that_is() -> None:
+    defaults = {SYSTEM_ENABLE: "true", "log.cleanup.policy": "compact,delete"}
+    assert tiering_error("t", {}, ON, defaults) is not None and tiering_error("t", ON, ON, defaults) is None
+    assert TopicConfig.resolve(ON, defaults).cleanup_policy == "delete"
