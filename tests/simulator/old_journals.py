@@ -17,8 +17,9 @@ from __future__ import annotations
 import argparse
 import struct
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -27,10 +28,12 @@ from unittest import mock
 from klamm.controller import state_machine
 from klamm.controller.decisions.state import Applied, ControllerState, apply
 from simulator.run import run_plan
-from simulator.schedule import PROFILES, Plan, draw
+from simulator.schedule import PROFILES, draw
+from simulator.worlds import bucket
 
 DIGEST_SIZE: Final = 4
 RUNS_PER_PROFILE: Final = 4
+BUCKET_SEEDS: Final = (0, 1)
 _LENGTH: Final = struct.Struct(">I")
 
 
@@ -78,7 +81,7 @@ def write(path: Path, journals: Iterable[list[tuple[bytes, bytes]]]) -> None:
     path.write_bytes(zlib.compress(bytes(data), 9))
 
 
-def record(plan: Plan) -> list[tuple[bytes, bytes]]:
+def record(run: Callable[[], object]) -> list[tuple[bytes, bytes]]:
     """The commands that the quorum applied in this run, from the first one on."""
     steps: dict[int, tuple[ControllerState, Step]] = {}  # by the state after the step, which is kept alive
     ends: list[tuple[int, Step]] = []  # by the metadata offset after the step
@@ -94,7 +97,7 @@ def record(plan: Plan) -> list[tuple[bytes, bytes]]:
         return applied
 
     with mock.patch.object(state_machine, "apply", apply_and_note):
-        run_plan(plan)
+        run()
     journal = []
     step: Step | None = max(ends, key=lambda end: end[0])[1]
     while step is not None:
@@ -115,7 +118,8 @@ def main() -> None:
         for number, profile in enumerate(sorted(PROFILES))
         for run in range(RUNS_PER_PROFILE)
     ]
-    journals = [*there, *map(record, plans)]
+    runs = [*(partial(run_plan, each) for each in plans), *(partial(bucket.play, seed) for seed in BUCKET_SEEDS)]
+    journals = [*there, *map(record, runs)]
     write(given.file, journals)
     print(f"{given.file}: {len(journals)} journals, {sum(map(len, journals))} commands")
 

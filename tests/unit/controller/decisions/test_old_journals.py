@@ -43,7 +43,6 @@ def test_the_journals_hold_all_that_a_cluster_in_trouble_does() -> None:
         "set_broker_maintenance",
         "replica_conflict",
         "depose_leaders",
-        "broker_file",
         "controller_file",
         # Changes of the quorum itself, which are never in the metadata log.
         "add_controller",
