@@ -182,7 +182,8 @@ def campaign(seeds: range, jobs: int, damage: Kinds = None, only: str | None = N
         count = sum(result.transactions or 0 for result in histories)
         print(f"{_summary(histories, 'histories of transactions')}, {count} transactions")
     for world in GROUP_WORLDS if only is None else (only,):
-        print(_summary([result for result in results if result.world == world], f"histories of the world {world!r}"))
+        if of_world := [result for result in results if result.world == world]:  # not every seed runs every world
+            print(_summary(of_world, f"histories of the world {world!r}"))
     FOLDER.mkdir(parents=True, exist_ok=True)
     for result in failed[:5]:
         path = FOLDER / f"{result.name.replace(' ', '-')}.txt"
