@@ -184,7 +184,7 @@ class BucketOracle(Findings):
                 self._check_start(name, self.lineage(key), old.start_offset, new.start_offset)
 
     def _check_list(self, topic: str, partition: TopicIdPartition, record: RemoteLogRecord) -> None:
-        offset, is_compacted = None, self.image.topic_config(topic).compacted
+        offset, is_compacted = None, topic == "compacted"  # also if a recovery has lost its settings
         for key in self.listed(record):
             entry, _, data = self._written[key]
             if offset not in (None, entry.base_offset):

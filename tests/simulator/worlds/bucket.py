@@ -343,6 +343,8 @@ class BucketWorld:
     # --- the operator ----------------------------------------------------------------------------------------
 
     async def configure(self, topic: str, settings: dict[str, str]) -> None:
+        if topic == "tiered" and topic in self.oracle.image.recovery.unset_topics:  # as the manual says
+            settings = {"remote.storage.enable": "true", **settings}
         self.world.transcript.note(f"configure {topic} {settings}")
         await self._admin.alter_configs([ConfigResource("topic", topic, dict(settings))])
 
