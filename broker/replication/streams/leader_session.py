@@ -523,7 +523,7 @@ def _fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
 
 
 def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Position) -> ErrorCode | None:
-    """Has a follower that must begin anew do so where the bucket ends (KIP-1023).
+    """Has a follower that must start over do so where the bucket ends (KIP-1023).
 
     It gets the producers' state from this leader, so that this works while the bucket is down.
     """

@@ -16,7 +16,7 @@ from simulator.tests.test_tiered_topics import Tiered, with_topic
 from simulator.worlds.cluster import BrokerNode
 
 
-def complaints(it: Tiered) -> dict[int, str]:
+def fault_messages(it: Tiered) -> dict[int, str]:
     servers = [each.server for each in it.world.brokers.values() if each.serving and each.server]
     problems = [found for each in servers for found in each.components.replica_manager.partitions.problems.current()]
     return {each.broker_id: each.message for each in problems if each.kind == ProblemKind.BUCKET_UNAVAILABLE}
@@ -43,7 +43,7 @@ async def restart(it: Tiered, node: BrokerNode) -> None:
 def test_the_brokers_agree_on_one_marker_and_an_idle_cluster_puts_nothing() -> None:
     async def scenario(it: Tiered) -> None:
         for _ in range(300):
-            assert not complaints(it)
+            assert not fault_messages(it)
             await asyncio.sleep(0.1)
         assert {bucket_of(each).marker for each in it.world.brokers.values()} == set(markers(it)) != set()
         puts = it.world.bucket.calls["put"]
@@ -64,9 +64,9 @@ def test_a_broker_starts_without_a_right_and_names_it(verb: str) -> None:
         await asyncio.sleep(5)
         with patch.object(it.world.bucket, "on_call", deny):
             await restart(it, it.world.brokers[1])
-            assert f"cannot {verb}" in complaints(it)[1] and len(markers(it)) <= 2
+            assert f"cannot {verb}" in fault_messages(it)[1] and len(markers(it)) <= 2
         await asyncio.sleep(10)
-        assert not complaints(it) and len(markers(it)) == 1
+        assert not fault_messages(it) and len(markers(it)) == 1
 
     with_topic(scenario, brokers=1)
 
@@ -77,8 +77,8 @@ def test_an_outage_is_reported_within_ten_seconds_and_ends_by_itself(fault: str,
         await asyncio.sleep(5)
         with patch.object(it.world.bucket, fault, value):
             await asyncio.sleep(10)
-            assert complaints(it)
-        await it.world.until(lambda: not complaints(it), "the problem ends")
+            assert fault_messages(it)
+        await it.world.until(lambda: not fault_messages(it), "the problem ends")
 
     with_topic(scenario, brokers=1)
 
@@ -95,8 +95,8 @@ def test_objects_that_cannot_be_read_are_reported_although_the_marker_can() -> N
             with pytest.raises(BucketError):
                 await bucket_of(it.leader_node).get(it.object_keys()[0])
             await asyncio.sleep(10)
-            assert "archived" in complaints(it)[1]
-        await it.world.until(lambda: not complaints(it), "the problem ends")
+            assert "archived" in fault_messages(it)[1]
+        await it.world.until(lambda: not fault_messages(it), "the problem ends")
 
     with_topic(scenario, brokers=1)
 
@@ -112,7 +112,7 @@ def test_a_broker_with_another_bucket_leaves_it_alone_and_takes_no_object_for_mi
             with pytest.raises(BucketError, match="marker") as raised:
                 await call
             assert not isinstance(raised.value, MissingObjectError)
-        assert complaints(it).keys() == {1} and other.calls.keys() == {"get"}
+        assert fault_messages(it).keys() == {1} and other.calls.keys() == {"get"}
 
     with_topic(scenario)
 
@@ -126,7 +126,7 @@ def test_an_emptied_bucket_is_an_outage_until_its_objects_are_back() -> None:
         with pytest.raises(BucketError, match="marker"):
             await bucket_of(it.leader_node).get(key)
         await it.write(30)
-        assert complaints(it) and ProblemKind.BUCKET_DAMAGED not in it.problems() and not it.world.bucket.objects
+        assert fault_messages(it) and ProblemKind.BUCKET_DAMAGED not in it.problems() and not it.world.bucket.objects
         it.world.bucket.objects = objects
         await asyncio.sleep(30)
         assert not it.problems() and await it.read() == list(range(60))
@@ -139,11 +139,11 @@ def test_a_broker_without_a_bucket_is_reported_while_the_cluster_needs_one() -> 
     async def scenario(it: Tiered) -> None:
         del it.world.broker_properties["remote.log.storage.url"]
         await restart(it, it.world.brokers[1])
-        assert complaints(it).keys() == {1}
+        assert fault_messages(it).keys() == {1}
         await restart(it, it.world.brokers[2])
-        assert complaints(it).keys() == {1, 2}
+        assert fault_messages(it).keys() == {1, 2}
         await it.admin.delete_topics(["t"])
-        await it.world.until(lambda: not complaints(it), "the problem ends")
+        await it.world.until(lambda: not fault_messages(it), "the problem ends")
 
     with_topic(scenario, brokers=2)
 
