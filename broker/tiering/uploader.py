@@ -81,6 +81,7 @@ class Uploader:
         self._waiting_since_ms: int | None = None  # wall time, so that a test can move it
         self._position = (-1, 0)  # an offset, and where it is in its segment
         self._failures = self._retry_ms = 0
+        self._unfinished: tuple[object, list[RemoteObject]] = None, []  # what a copy began from, and its objects
 
     # --- what is due -----------------------------------------------------------------------------------------
 
@@ -261,8 +262,13 @@ class Uploader:
         """Uploads the object after `earlier`, or as many as reach `up_to`. Returns the record that lists them."""
         partition, log, host = self.partition, self._log, self._host
         objects = [each for each in earlier if end_of(each) > start]
-        offset, stable_offset = end_of(objects[-1]) if objects else start, partition.last_stable_offset
         removed_below, truncations = log.state.removed_below, log.truncations
+        # A long copy goes on after a failed call. If it began anew each time, it might never end.
+        basis = old.generation, start, len(objects), removed_below, truncations
+        if self._unfinished[0] == basis:
+            objects = self._unfinished[1]
+        self._unfinished = basis, objects
+        offset, stable_offset = end_of(objects[-1]) if objects else start, partition.last_stable_offset
 
         def check() -> None:
             self._check()
@@ -286,6 +292,7 @@ class Uploader:
             offset, self.leader.uploaded_producers = writer.end_offset, (writer.end_offset, snapshot)
             if offset >= (up_to or 0):
                 break
+        self._unfinished = None, []
         return self._record(old, objects, start)
 
     async def _producers_at(self, offset: int) -> ProducerStates:

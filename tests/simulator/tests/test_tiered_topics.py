@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from random import Random
@@ -23,6 +24,7 @@ from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems import is_fault
 from klamm.proto.problems_pb2 import ProblemKind
 from simulator.damage.lost_quorum import recover
+from simulator.machine.bucket import SimulatedBucket
 from simulator.worlds.cluster import BrokerNode, ClusterWorld, simulate
 
 T: Final = TopicPartition("t", 0)
@@ -214,6 +216,27 @@ def test_a_damaged_object_is_uploaded_again_while_the_disk_has_its_records() -> 
         await it.configure({"local.retention.ms": "1"})
         await asyncio.sleep(10)
         assert it.leader.log.log_start_offset == 12 and await it.read() == list(range(12))
+
+    with_topic(scenario, KEPT, brokers=1)
+
+
+def test_a_long_repair_ends_although_every_third_put_fails() -> None:
+    async def scenario(it: Tiered) -> None:
+        await it.write(60)
+        bucket, puts = it.world.bucket, itertools.count()
+
+        async def put(key: str, data: bytes) -> None:
+            bucket.garbled = Name.of(key) is not None and next(puts) % 3 == 2
+            await SimulatedBucket.put(bucket, key, data)
+
+        first = it.object_keys()[0]
+        del bucket.objects[first]
+        with patch.object(bucket, "put", put):
+            await it.world.until(lambda: ProblemKind.BUCKET_DAMAGED in it.problems(), "the scrub", 6_000)
+            await it.world.until(lambda: not it.problems(), "a repair", 600)
+        await it.configure({"local.retention.ms": "1"})
+        await asyncio.sleep(10)
+        assert it.leader.log.log_start_offset == 60 and await it.read() == list(range(60))
 
     with_topic(scenario, KEPT, brokers=1)
 
