@@ -50,7 +50,7 @@ class Bucket:
             await self.store.put(key, data)
         self.counts["bytes", "put"] += len(data)
 
-    async def get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
+    async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         with self._call("get"):
             try:
                 data = await self.store.get(key, start, end)

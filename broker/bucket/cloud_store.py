@@ -59,14 +59,16 @@ class CloudStore:
             # A multipart upload that is cancelled would stay in the bucket, unseen and paid for.
             await client.put_async(key, data, use_multipart=False)
 
-    async def get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
+    async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         async with self._call() as client:
             try:
                 if end is not None and end <= start:
                     await client.head_async(key)
                     return b""
-                span: Any = {"range": (start, end) if end else {"offset": start}} if start or end else {}
-                return bytes(await (await client.get_async(key, options=span)).buffer_async())
+                if end is not None:
+                    return memoryview(await client.get_range_async(key, start=start, end=end))
+                span: Any = {"range": {"offset": start}} if start else {}
+                return memoryview(await (await client.get_async(key, options=span)).buffer_async())
             except FileNotFoundError as error:
                 if _means_missing_key(error):
                     raise MissingObjectError(f"{key} is missing") from None

@@ -14,7 +14,7 @@ from typing import Final
 
 from ...cluster.clock import Clock
 from ...proto.bucket_pb2 import BlockAborts
-from ...proto.records.batch import batches
+from ...proto.records.batch import Buffer, batches
 from ...transport.cancellation import end_tasks
 from .downloading import Downloading
 from .objects import Block
@@ -37,15 +37,15 @@ OnOutcome = Callable[[Block, BucketError | None], None]
 class Batches:
     """A block that has passed its check, with an index of its batches."""
 
-    def __init__(self, block: Block, data: bytes) -> None:
+    def __init__(self, block: Block, data: Buffer) -> None:
         """:raises DamagedObjectError: `data` is not what was written."""
         block.check(data)
-        self.data: Final = data
-        self.aborts: Final = BlockAborts.FromString(data[block.records_bytes :])
+        self.data: Final = memoryview(data)
+        self.aborts: Final = BlockAborts.FromString(bytes(data[block.records_bytes :]))
         self.positions: Final = array("q", [0])  # where each batch begins, and the last one ends
         self.next_offsets: Final = array("q")
         self.timestamps: Final = array("q")
-        for position, header in batches(memoryview(data)[: block.records_bytes]):
+        for position, header in batches(self.data[: block.records_bytes]):
             self.positions.append(position + header.size_bytes)
             self.next_offsets.append(header.next_offset)
             self.timestamps.append(header.newest_timestamp)

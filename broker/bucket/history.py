@@ -17,7 +17,7 @@ from typing import Final
 from ...cluster.clock import Clock
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, LeaderEpoch, Offset, ProducerId
-from ...proto.records.batch import parse_header
+from ...proto.records.batch import Buffer, parse_header
 from ..log.errors import LargeBatchError
 from ..log.producers.open_transactions import AbortedTransaction
 from ..log.segments.batch_time import FindFirst, TimedOffset
@@ -31,6 +31,7 @@ logger = logging.getLogger(__name__)
 
 _AHEAD_BYTES: Final = 16 << 20
 _AHEAD_BLOCKS_MAX: Final = 16
+_SLICES_MAX: Final = 8
 _READERS_MAX: Final = 16
 _DAMAGED_MAX: Final = 100
 
@@ -107,7 +108,7 @@ class History:
 
     def read(
         self, offset: int, *, max_bytes: int, end_offset: int, min_one_batch: bool, large_bytes_max: int
-    ) -> tuple[bytes, list[AbortedTransaction]]:
+    ) -> tuple[Buffer, list[AbortedTransaction]]:
         """Like `PartitionLog.view`. It also returns the aborted transactions, which come from the same block.
 
         :raises LargeBatchError: as `PartitionLog.view`.
@@ -144,7 +145,9 @@ class History:
             for index in range(begun)
             if aborts.marker_offsets[index] >= offset
         ]
-        return found.data[positions[first] : positions[last]], aborted
+        records = found.data[positions[first] : positions[last]]
+        # A slice keeps its whole block in memory until a client has taken it, so a small one is copied.
+        return records if len(records) * _SLICES_MAX >= len(found.data) else bytes(records), aborted
 
     def _batches(self, block: Block) -> Batches:
         try:
@@ -177,7 +180,7 @@ class History:
                 found = self._batches(block)
                 for index in range(bisect_right(found.next_offsets, start), len(found.timestamps)):
                     if found.timestamps[index] >= timestamp_ms:
-                        batch = memoryview(found.data)[found.positions[index] : found.positions[index + 1]]
+                        batch = found.data[found.positions[index] : found.positions[index + 1]]
                         if record := find_first(parse_header(batch), batch.tobytes, timestamp_ms, start):
                             return record
         return None

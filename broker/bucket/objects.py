@@ -99,10 +99,10 @@ def records_bytes_of(entry: RemoteObject) -> int:
     return sum(each.records_bytes for each in entry.blocks)
 
 
-def decode_footer(key: str, data: bytes) -> ObjectFooter:
+def decode_footer(key: str, data: Buffer) -> ObjectFooter:
     """`data` is the end of an object, with all of its footer. :raises DamagedObjectError: it fails its checksum."""
-    length, crc = TRAILER.unpack(data[-TRAILER.size :].rjust(TRAILER.size, b"\0"))
-    body = data[-TRAILER.size - length : -TRAILER.size]
+    length, crc = TRAILER.unpack(bytes(data[-TRAILER.size :]).rjust(TRAILER.size, b"\0"))
+    body = bytes(data[-TRAILER.size - length : -TRAILER.size])
     if not 0 < len(body) == length or crc32c(body) != crc or (footer := ObjectFooter.FromString(body)).entry.key != key:
         raise DamagedObjectError(f"the footer of {key} is damaged")
     return footer

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, TypeVar
 from crc32c import crc32c
 
 from ...cluster.image import MetadataImage
+from ...proto.records.batch import Buffer
 from ...proto.rounds_pb2 import RestorePlan, Round, RoundTail, Tail
 from .store import DamagedObjectError
 
@@ -67,7 +68,7 @@ def encode(message: Round | RestorePlan) -> bytes:
     return gzip.compress(message.SerializeToString(), compresslevel=1, mtime=0)
 
 
-def decode(kind: type[Stored], key: str, data: bytes) -> Stored:
+def decode(kind: type[Stored], key: str, data: Buffer) -> Stored:
     """:raises DamagedObjectError: it is cut short, or fails its checksum."""
     try:
         return kind.FromString(zlib.decompress(data, wbits=31))
@@ -75,11 +76,11 @@ def decode(kind: type[Stored], key: str, data: bytes) -> Stored:
         raise DamagedObjectError(f"{key} is damaged") from None
 
 
-def decode_tail(entry: RoundTail, data: bytes) -> Tail:
+def decode_tail(entry: RoundTail, data: Buffer) -> Tail:
     """:raises DamagedObjectError: it fails its checksum."""
     if crc32c(data) != entry.crc:
         raise DamagedObjectError(f"{entry.key} fails its checksum")
-    return Tail.FromString(data)
+    return Tail.FromString(bytes(data))
 
 
 def image_of(state: Round) -> MetadataImage:

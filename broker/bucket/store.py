@@ -47,7 +47,7 @@ class Store(Protocol):
     async def put(self, key: str, data: Buffer) -> None:
         """Returns once the object is durable. Nobody ever sees a part of it."""
 
-    async def get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
+    async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         """Returns the bytes from `start` up to `end`; fewer or none if the object is shorter.
 
         :raises MissingObjectError: there is no such object.

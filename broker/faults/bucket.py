@@ -39,7 +39,7 @@ class StoreWithFaults:
         if Name.of(key) and await self._hits("lose_response", key):
             raise BucketError("the response of the bucket was lost (a fault of the test)")
 
-    async def get(self, key: str, start: int = 0, end: int | None = None) -> bytes:
+    async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         await self._reach(key)
         data = await self._store.get(key, start, end)
         # Uploads are read back in one piece, and must go on. The object itself stays intact, so the fault can end.

@@ -185,7 +185,7 @@ class Cuts:
 async def put_checked(bucket: Bucket, key: str, data: bytes) -> None:
     """Reads the object back, because some servers store what was damaged on its way."""
     await bucket.put(key, data)
-    if await bucket.get(key) != data:
+    if bytes(await bucket.get(key)) != data:
         raise BucketError(f"{key} was not stored as it was sent")
 
 

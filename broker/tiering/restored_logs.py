@@ -119,7 +119,7 @@ async def write_logs(
     async def get_block(partition: RestoredPartition, block: Block) -> tuple[RestoredPartition, Block, bytes]:
         with partition.named_in_errors():
             block.check(data := await store.get(block.key, block.position, block.position + block.size_bytes))
-        return partition, block, data[: block.records_bytes]
+        return partition, block, bytes(data[: block.records_bytes])
 
     async def get_tail(tail: RoundTail) -> tuple[int, Tail]:
         return tail.round, decode_tail(tail, await store.get(tail.key))

@@ -286,7 +286,7 @@ class Uploader:
             footer = ObjectFooter(producers=snapshot, start_offset=start, is_tiered=old.is_tiered)
             writer.finish(name.key(host.bucket.prefix, os.urandom(8)), objects, footer)
             await host.bucket.put(writer.entry.key, writer.data)
-            if await host.bucket.get(writer.entry.key) != writer.data:  # some servers store what was damaged on its way
+            if writer.data != await host.bucket.get(writer.entry.key):  # some servers store what was damaged on its way
                 raise BucketError(f"{writer.entry.key} was not stored as it was sent")
             objects.append(writer.entry)
             offset, self.leader.uploaded_producers = writer.end_offset, (writer.end_offset, snapshot)
