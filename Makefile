@@ -41,7 +41,7 @@ endef
 PIP_COMMAND := python -m pip --disable-pip-version-check
 PIP := $(BIN)/$(PIP_COMMAND)
 RUN_PACKAGES := --editable '.[console,registry]'
-DEV_PACKAGES := --editable '.[dev,registry]'
+DEV_PACKAGES := --editable '.[dev,iceberg,registry]'
 
 # A half-made environment is removed: the next run would take it for a complete one.
 $(BIN)/python:
@@ -139,7 +139,7 @@ check: dev  ## check style, types, layers and the generated gRPC code
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	$(call mypy_for,darwin,proto transport cluster faults controller broker client schemas registry tasks deploy migration console testing cli)
+	$(call mypy_for,darwin,proto transport cluster faults controller broker client schemas registry tables tasks deploy migration console testing cli)
 	$(call mypy_for,win32,proto transport client)
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python -m pytest --quiet tests/packaging/test_imports.py

@@ -1,0 +1,51 @@
+"""Turns the keys or values of many records into an Arrow array, and back, for each format of schemas."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Sequence
+from typing import Final, Protocol, cast
+
+import pyarrow as pa
+
+from ...schemas.schema import Schema, SchemaType
+
+NUMBER: Final = b"klamm.number"
+"""In a field's metadata: its Protobuf number, by which it is the same field in another version."""
+ALIASES: Final = b"klamm.aliases"
+"""In a field's metadata: its earlier names in Avro, joined by commas."""
+
+
+class Columns(Protocol):
+    """For one writer's schema. Its data are the bytes after the schema's id and Protobuf's message indexes."""
+
+    type: pa.DataType
+    """A struct for a record, a message or an object. Fields are nullable at any depth. It has no Arrow unions."""
+
+    def decode(self, data: pa.BinaryArray) -> pa.Array:
+        """Returns one item of `type` for each item of `data`, which has no nulls and may be a slice.
+
+        :raises InvalidRecordError: at least one does not fit, or would change. The caller finds it by halving `data`.
+        """
+
+    def encode(self, values: pa.Array) -> Sequence[bytes]:
+        """Returns the bytes of each value. Fields are matched by name, and any type is taken that loses nothing.
+
+        :raises InvalidRecordError: at least one does not fit, or has a field that the schema lacks.
+        """
+
+
+class Format(Protocol):
+    """The functions of a format's module."""
+
+    def columns(self, schema: Schema, message: Sequence[int] = (0,)) -> Columns:
+        """`message` has the indexes of a Protobuf message. :raises InvalidSchemaError: the schema cannot be used."""
+
+    def schema_for(self, arrow_type: pa.DataType, name: str) -> Schema:
+        """Returns a schema that holds all values of a type. :raises InvalidSchemaError: the format has none."""
+
+
+def format_of(schema_type: SchemaType) -> Format:
+    """Imports a format, with its libraries, when it is first needed."""
+    name = {SchemaType.AVRO: "avro", SchemaType.PROTOBUF: "protobuf", SchemaType.JSON: "json"}[schema_type]
+    return cast(Format, importlib.import_module(f"{__package__}.{name}"))
