@@ -8,10 +8,10 @@ who has forgotten one of them would change the wrong cluster.
 from __future__ import annotations
 
 import os
-import re
 from itertools import combinations
 from typing import NamedTuple
 
+from ..client.environment import share_a_broker
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.standing_cluster import StandingCluster, exists
@@ -83,13 +83,3 @@ def _of_folder() -> _Source:
 
 def _are_one(one: _Source, other: _Source) -> bool:
     return share_a_broker(f"{one.servers},{one.other_addresses}", f"{other.servers},{other.other_addresses}")
-
-
-def share_a_broker(one: str, other: str) -> bool:
-    """True if the two have an address in common. The clusters are not contacted, because they may be down."""
-    return not _addresses(one).isdisjoint(_addresses(other))
-
-
-def _addresses(servers: str) -> set[str]:
-    found = servers.lower().split(",")
-    return {re.sub("^localhost:", "127.0.0.1:", each.strip()) for each in found if each.strip()}

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from ..client.environment import value_in
 from ..client.operations.wording import did_you_mean
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.security_files import write_private
@@ -24,7 +25,6 @@ LOCAL: Final = "local"
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _SUFFIX: Final = ".properties"
 _SERVERS: Final = "bootstrap.servers"
-REGISTRY_KEY: Final = "registry_url"
 _CURRENT: Final = "current"
 
 
@@ -53,22 +53,9 @@ def load_profile(name: str) -> Profile:
     if not path.is_file():
         hint = did_you_mean(name, {*profile_names(), LOCAL} - {name})
         raise DeployError(f"profile {name!r} does not exist{hint or '; see `klamm profile list`'}")
-    if servers := _value_in(path, _SERVERS):
+    if servers := value_in(path, _SERVERS):
         return Profile(name, servers, path)
     raise DeployError(f"{path} must have a line such as {_SERVERS}=10.0.0.1:9192")
-
-
-def registry_url_in(path: Path) -> str | None:
-    """The schema registry that a profile, or another file for KLAMM_CLIENT_CONFIG, names for its login."""
-    return _value_in(path, REGISTRY_KEY)
-
-
-def _value_in(path: Path, wanted: str) -> str | None:
-    for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
-        key, _, value = line.partition("=")
-        if key.strip().replace(".", "_") == wanted.replace(".", "_") and value.strip():
-            return value.strip()
-    return None
 
 
 def create_profile(name: str, bootstrap_servers: str, settings: Mapping[str, str]) -> Profile:

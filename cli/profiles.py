@@ -9,6 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
+from ..client.environment import REGISTRY_KEY
 from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, check_security
 from ..deploy.machine.errors import DeployError
 from ..schemas.registry_client import is_private, parse_urls
@@ -16,7 +17,6 @@ from .arguments import reading_option
 from .commands import command_group
 from .profile_files import (
     LOCAL,
-    REGISTRY_KEY,
     create_profile,
     current_profile,
     delete_profile,

@@ -23,13 +23,13 @@ from .arguments import (
     checked_values,
     invalid,
 )
+from .environment import BOOTSTRAP_SERVERS_VARIABLE
 from .security import Security, check_security
 from .strategies.assignors import Assignor, RangePartitionAssignor, RoundRobinPartitionAssignor
 from .strategies.partitioner import Partitioner
 from .strategies.sticky_assignor import CooperativeStickyAssignor, StickyPartitionAssignor
 from .structs import BrokerAddress, LostJob
 
-BOOTSTRAP_SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
 DEFAULT_BOOTSTRAP_SERVERS: Final = "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194"
 _FETCH_SIZE_MAX: Final = 15 * 1024 * 1024
 """The most that a consumer asks for. A response can exceed this by one batch, and must still fit into a gRPC message.

@@ -112,7 +112,7 @@ class RegistryClient:
     """
 
     def __init__(self, settings: RegistrySettings) -> None:
-        self._settings = settings
+        self.settings = settings
         self._urls = parse_urls(settings.url)
         self._first = 0
         self._tls = _tls_context(settings) if any(urlsplit(url).scheme == "https" for url in self._urls) else None
@@ -198,7 +198,7 @@ class RegistryClient:
         return document
 
     def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
-        parts, timeout_s = urlsplit(url), self._settings.timeout_s
+        parts, timeout_s = urlsplit(url), self.settings.timeout_s
         host, port = str(parts.hostname), parts.port or _PORTS[parts.scheme]
         connection = (
             http.client.HTTPSConnection(host, port, timeout=timeout_s, context=self._tls)
@@ -213,7 +213,7 @@ class RegistryClient:
                 received = bytearray()
                 while chunk := response.read1(1 << 16):
                     received += chunk
-                    if len(received) > self._settings.response_bytes_max:
+                    if len(received) > self.settings.response_bytes_max:
                         raise RegistryError("the response of the registry is too long")
                     if time.monotonic() > deadline_s:
                         raise TimeoutError("timed out")
@@ -226,7 +226,7 @@ class RegistryClient:
         if status < 400:
             return RegistryError(f"{name} redirects to another address; name that one instead", status)
         if status == 401:
-            advice = self._settings.login_advice
+            advice = self.settings.login_advice
             what = "has refused the login" if "Authorization" in self._headers else "asks for a login"
             return RegistryError(f"{name} {what}{'; ' + advice if advice else ''}", status, code)
         if status >= 500:

@@ -21,7 +21,7 @@ def asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, st
     made: list[tuple[str, str]] = []
 
     def request(client: RegistryClient, *_: object, **__: object) -> Any:
-        made.append((client.name.removeprefix("the registry at "), client._settings.password))
+        made.append((client.name.removeprefix("the registry at "), client.settings.password))
         return []
 
     monkeypatch.chdir(tmp_path)

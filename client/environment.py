@@ -1,0 +1,44 @@
+"""Which cluster and which schema registry the environment names. The command and `klamm.tables` share these rules."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+BOOTSTRAP_SERVERS_VARIABLE: Final = "KLAMM_BOOTSTRAP_SERVERS"
+REGISTRY_VARIABLE: Final = "KLAMM_REGISTRY_URL"
+REGISTRY_KEY: Final = "registry_url"
+
+
+def registry_in_variable(servers: str | None) -> str | None:
+    """Returns KLAMM_REGISTRY_URL. It belongs with KLAMM_BOOTSTRAP_SERVERS, so it is ignored for another cluster."""
+    beside = os.environ.get(BOOTSTRAP_SERVERS_VARIABLE)
+    if servers is not None and beside and not share_a_broker(servers, beside):
+        return None
+    return os.environ.get(REGISTRY_VARIABLE) or None
+
+
+def registry_url_in(path: Path) -> str | None:
+    """The schema registry that a profile, or another file for KLAMM_CLIENT_CONFIG, names for its login."""
+    return value_in(path, REGISTRY_KEY)
+
+
+def value_in(path: Path, wanted: str) -> str | None:
+    """Returns the value of a key in such a file."""
+    for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
+        key, _, value = line.partition("=")
+        if key.strip().replace(".", "_") == wanted.replace(".", "_") and value.strip():
+            return value.strip()
+    return None
+
+
+def share_a_broker(one: str, other: str) -> bool:
+    """True if the two have an address in common. The clusters are not contacted, because they may be down."""
+    return not _addresses(one).isdisjoint(_addresses(other))
+
+
+def _addresses(servers: str) -> set[str]:
+    found = servers.lower().split(",")
+    return {re.sub("^localhost:", "127.0.0.1:", each.strip()) for each in found if each.strip()}

@@ -1,0 +1,76 @@
+"""The addresses and logins of a cluster and its schema registry, in a form that can be sent to another process."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Unpack
+
+from ..client.arguments import CommonArguments
+from ..client.config import parse_bootstrap_servers
+from ..client.environment import registry_in_variable, registry_url_in
+from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, settings_in_file
+from ..proto.errors import KafkaConfigurationError
+from ..schemas.registry_client import RegistryClient, RegistrySettings
+from ..schemas.registry_login import addresses, with_login
+
+if TYPE_CHECKING:
+    from .source import Source  # type: ignore[attr-defined,unused-ignore]
+
+_LOGIN_ADVICE = "pass registry_url together with the cluster's login, or as https://USER:PASSWORD@HOST:PORT"
+
+
+class ConnectionArguments(CommonArguments, total=False):
+    """The arguments that `scan`, `write` and `sink` share: those of the SDK's clients, and these two."""
+
+    kafka: Mapping[str, Any] | None
+    """The settings of confluent-kafka, to use Apache Kafka or any other broker through that library."""
+    registry_url: str | RegistrySettings | None
+    """The schema registry, or "" for none. None: the one in the file of KLAMM_CLIENT_CONFIG, or KLAMM_REGISTRY_URL."""
+
+
+class Connection:
+    """Reads the environment once, so that a pickled copy reaches the same cluster. It opens no connection itself.
+
+    :raises KafkaConfigurationError: the arguments contradict each other, or the environment names two registries
+    """
+
+    def __init__(self, **arguments: Unpack[ConnectionArguments]) -> None:
+        given: dict[str, Any] = {name: value for name, value in arguments.items() if value is not None}
+        self.kafka: Mapping[str, Any] | None = given.pop("kafka", None)
+        self.arguments = given
+        """For the SDK's clients. Empty with `kafka`."""
+        url, self._own, servers = given.pop("registry_url", None), None, None
+        if self.kafka is not None:
+            if given:
+                raise KafkaConfigurationError(f"{min(given)} cannot be used with kafka=; put the setting in there")
+            servers = self.kafka.get("bootstrap.servers")
+        else:
+            brokers = parse_bootstrap_servers(given.get("bootstrap_servers"))
+            servers = given["bootstrap_servers"] = ",".join(map(str, brokers))
+            if any(given.get(name, default) != default for name, default in SECURITY_DEFAULTS.items()):
+                self._own = url if isinstance(url, str) else None
+            elif path := os.environ.get(FILE_VARIABLE):
+                given.update(settings_in_file())
+                self._own = registry_url_in(Path(path))
+        if url is None:
+            variable = registry_in_variable(servers)
+            if self._own and variable and not addresses(self._own) & addresses(variable):
+                raise KafkaConfigurationError("the environment names two schema registries; choose with registry_url")
+            url = self._own or variable
+        self._registry: str | RegistrySettings | None = url
+
+    def source(self, **options: Any) -> Source:
+        """Returns a new reader, which is a context manager. It takes the other options of `open_source`."""
+        from .source import open_source  # type: ignore[attr-defined,unused-ignore]
+
+        return open_source(kafka=self.kafka, **self.arguments, **options)
+
+    def registry(self) -> RegistryClient | None:
+        """Returns None if no registry is known. :raises ValueError: its URL is not valid"""
+        if not self._registry:
+            return None
+        if isinstance(self._registry, RegistrySettings):
+            return RegistryClient(self._registry)
+        return RegistryClient(with_login(self._registry, self._own, self.arguments, _LOGIN_ADVICE))
