@@ -2,19 +2,114 @@
 
 from __future__ import annotations
 
-from typing import Final
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, cast
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
-HEADERS: Final = pa.list_(pa.struct({"name": pa.string(), "value": pa.binary()}))
-RAW: Final = pa.schema(
-    {
-        "_partition": pa.int32(),
-        "_offset": pa.int64(),
-        "_timestamp": pa.timestamp("ms", "UTC"),
-        "_key": pa.binary(),
-        "_headers": HEADERS,
-        "_value": pa.binary(),
-    }
-)
-"""The columns of undecoded records."""
+from ..client import Admin, ConfigResource, ConfigResourceType, Consumer, ConsumerRebalanceListener
+from ..client.arguments import CommonArguments
+from ..client.structs import Partition
+from ..proto.errors import KafkaConfigurationError, KafkaTimeoutError, OffsetOutOfRangeError
+from ..proto.identifiers import TopicPartition
+from .raw import HEADERS as HEADERS
+from .raw import RAW as RAW
+from .raw import from_lists
+
+_POLL_MS: Final = 50
+"""Short, because a poll that only skips markers returns nothing, and so waits for all of its time."""
+
+
+def open_source(
+    *,
+    kafka: Mapping[str, Any] | None = None,
+    group_id: str | None = None,
+    listener: ConsumerRebalanceListener | None = None,
+    **arguments: Any,
+) -> Source:
+    """Connects with the SDK's `arguments`, or with confluent-kafka if `kafka` has its settings.
+
+    :raises KafkaConfigurationError: a setting is not valid, or confluent-kafka is not installed
+    """
+    if kafka is None:
+        return Source(group_id, listener, arguments)
+    try:
+        from .kafka_source import KafkaSource
+    except ModuleNotFoundError as error:
+        raise KafkaConfigurationError("kafka: this needs a library; run `pip install confluent-kafka`") from error
+    return cast(Source, KafkaSource(kafka, group_id, listener))
+
+
+class Source(Consumer):
+    """A consumer that returns columns. It reads committed records, and never resets or commits an offset by itself."""
+
+    def __init__(self, group_id: str | None, listener: ConsumerRebalanceListener | None, arguments: Any) -> None:
+        fixed = {"isolation_level": "read_committed", "auto_offset_reset": "none", "enable_auto_commit": False}
+        super().__init__(**{"max_poll_records": 100_000, **arguments, **fixed, "group_id": group_id})
+        self.api_timeout_ms = self._config.default_api_timeout_ms
+        self._listener = listener
+        self._admin_arguments = {name: arguments[name] for name in arguments.keys() & CommonArguments.__annotations__}
+
+    def subscribe(self, topics: Any = (), pattern: str | None = None, listener: Any = None) -> None:
+        """Like `Consumer.subscribe`, by default with the listener that `open_source` got."""
+        super().subscribe(topics, pattern, listener or self._listener)
+
+    def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
+        """Like `Consumer.position`, without a call to the event loop if the position is known."""
+        known = self._of_core().of(partition).position
+        return super().position(partition, timeout_ms) if known is None else known
+
+    def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
+        """Returns the next records with the schema `RAW`, those of each partition in order, or None if none came."""
+        rows = [record for records in self.poll(timeout_ms).values() for record in records]
+        fields = (1, 3, 4, 6, 8, 7)
+        return from_lists([[row[field] for row in rows] for field in fields]) if rows else None
+
+    def topic_id(self, topic: str) -> str:
+        """Returns the current id of a topic as a UUID. :raises KafkaError: it does not exist"""
+        with Admin(**self._admin_arguments) as admin:
+            return str(admin.describe_topics([topic])[0].topic_id)
+
+    def is_compacted(self, topic: str) -> bool:
+        """True if the topic's `cleanup.policy` includes "compact". :raises KafkaError: it does not exist"""
+        with Admin(**self._admin_arguments) as admin:
+            (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
+        return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in entries)
+
+
+def read_ranges(source: Source, ranges: Mapping[TopicPartition, tuple[int, int]]) -> Iterator[pa.RecordBatch]:
+    """Reads partitions of one topic, each from its first offset to before its second. No batch is empty.
+
+    :raises OffsetOutOfRangeError: records of a range have been deleted
+    :raises KafkaTimeoutError: no partition has advanced for the source's `default_api_timeout_ms`
+    """
+    positions = {name: start for name, (start, end) in ranges.items() if start < end}
+    source.assign(positions)
+    for name, start in positions.items():
+        source.seek(name, start)
+    source.resume(*positions)
+    deadline = time.monotonic() + source.api_timeout_ms / 1000
+    while positions:
+        try:
+            batch = source.poll_batch(_POLL_MS)
+        except OffsetOutOfRangeError as error:
+            raise OffsetOutOfRangeError(f"records were deleted before they could be read: {error}") from None
+        moved = {name: now for name, before in positions.items() if (now := source.position(name)) != before}
+        positions |= moved
+        for name, position in moved.items():
+            if position >= (end := ranges[name][1]):
+                source.pause(name)
+                del positions[name]
+                if batch is not None and position > end:
+                    batch = batch.filter(
+                        pc.or_(pc.not_equal(batch["_partition"], name.partition), pc.less(batch["_offset"], end))
+                    )
+        if batch is not None and batch.num_rows:
+            yield batch
+        if moved:
+            deadline = time.monotonic() + source.api_timeout_ms / 1000
+        elif time.monotonic() > deadline:
+            name, position = min(positions.items())
+            raise KafkaTimeoutError(f"the brokers sent nothing of {name} from offset {position} to {ranges[name][1]}")

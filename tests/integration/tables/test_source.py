@@ -1,0 +1,108 @@
+"""Both kinds of source read the same rows from a real broker."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+import pytest
+from harness.waiting import wait_for
+from klamm.client import Admin, ConsumerRebalanceListener, NewTopic, Producer, TopicPartition, errors
+from klamm.client.operations.reading import offsets_of_range, partitions_of
+from klamm.client.operations.record_range import parse_offset_range
+from klamm.deploy.local import LocalCluster
+from klamm.tables.source import RAW, open_source, read_ranges
+
+pytestmark = pytest.mark.integration
+
+FIRST, SECOND = TopicPartition("orders", 0), TopicPartition("orders", 1)
+HEADERS = [("a", b"1"), ("a", None)]
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[LocalCluster]:
+    """Each partition has records at offsets 0 to 4, a marker, an aborted record and its marker. Offset 0 of the second
+    one is deleted.
+    """
+    with LocalCluster(1, 1) as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic("orders", 2), NewTopic("keys", 1, topic_configs={"cleanup.policy": "compact"})])
+        with Producer(bootstrap_servers=cluster.bootstrap_servers, transactional_id="t") as producer:
+            producer.init_transactions()
+            for count, end in ((5, producer.commit_transaction), (1, producer.abort_transaction)):
+                producer.begin_transaction()
+                for partition in range(2):
+                    for number in range(count):
+                        value, key, headers = (b"v", b"", HEADERS) if number else (None, None, None)
+                        producer.send("orders", value, key=key, headers=headers, partition=partition)
+                producer.flush()
+                end()
+        with open_source(bootstrap_servers=cluster.bootstrap_servers) as source:
+            wait_for(lambda: source.end_offsets([FIRST, SECOND]) == {FIRST: 8, SECOND: 8})
+        admin.delete_records({SECOND: 1})
+        yield cluster
+
+
+@pytest.fixture(params=["sdk", "kafka"])
+def connect(cluster: LocalCluster, request: pytest.FixtureRequest) -> Callable[..., Any]:
+    if request.param == "sdk":
+        return partial(open_source, bootstrap_servers=cluster.bootstrap_servers, fetch_max_wait_ms=10)
+    return partial(open_source, kafka={"bootstrap.servers": cluster.kafka_bootstrap_servers, "fetch.wait.max.ms": 10})
+
+
+def rows(source: Any, ranges: dict[TopicPartition, tuple[int, int]]) -> list[dict[str, Any]]:
+    batches = list(read_ranges(source, ranges))
+    assert all(batch.schema == RAW and batch.num_rows for batch in batches)
+    return sorted((row for batch in batches for row in batch.to_pylist()), key=lambda row: row["_partition"])
+
+
+def test_ranges_end_by_position(connect: Callable[..., Any], capfd: pytest.CaptureFixture[str]) -> None:
+    with connect() as source:
+        names = partitions_of(source, ["orders"], ())
+        last_two = offsets_of_range(source, names, parse_offset_range("-2:end", 0))
+        assert last_two == ({FIRST: 3, SECOND: 3}, {FIRST: 8, SECOND: 8})
+        assert offsets_of_range(source, names, parse_offset_range("@1:9999999999999", 0))[0] == {FIRST: 0, SECOND: 1}
+        for _ in range(2):
+            found = rows(source, {FIRST: (0, 8), SECOND: (2, 4)})
+            assert [row["_offset"] for row in found] == [0, 1, 2, 3, 4, 2, 3]
+        assert [(row["_key"], row["_value"], row["_headers"]) for row in found[:2]] == [
+            (None, None, []),
+            (b"", b"v", [{"name": name, "value": value} for name, value in HEADERS]),
+        ]
+        assert rows(source, {FIRST: (5, 7), SECOND: (3, 3)}) == []
+        with pytest.raises(errors.OffsetOutOfRangeError):
+            rows(source, {FIRST: (0, 8), SECOND: (0, 8)})
+        source.api_timeout_ms = 100
+        with pytest.raises(errors.KafkaTimeoutError):
+            rows(source, {FIRST: (0, 9)})
+    assert capfd.readouterr().err == ""
+
+
+def test_topics_are_described(connect: Callable[..., Any], cluster: LocalCluster) -> None:
+    with connect() as source, Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        assert source.topic_id("orders") == str(admin.describe_topics(["orders"])[0].topic_id)
+        assert (source.is_compacted("orders"), source.is_compacted("keys")) == (False, True)
+        for ask in (source.topic_id, source.is_compacted, lambda name: partitions_of(source, [name], ())):
+            with pytest.raises(errors.UnknownTopicOrPartitionError):
+                ask("missing")
+
+
+@pytest.mark.full
+def test_a_member_starts_where_its_listener_says(connect: Callable[..., Any], request: pytest.FixtureRequest) -> None:
+    class Start(ConsumerRebalanceListener):
+        def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
+            for name in assigned:
+                source.seek(name, 4)
+
+    offsets = []
+
+    def is_at_end() -> bool:
+        if (batch := source.poll_batch(50)) is not None:
+            offsets.extend(batch["_offset"].to_pylist())
+        return [source.position(name) for name in source.assignment()] == [8, 8]
+
+    with connect(group_id=request.node.name, listener=Start()) as source:
+        source.subscribe(["orders"])
+        wait_for(is_at_end)
+        source.commit({FIRST: 8})
+    assert offsets == [4, 4]
