@@ -120,6 +120,7 @@ MODULES = (
     "proto/records/check",
     "proto/records/key_hash",
     "proto/value",
+    "tables/formats/avro_reader",
 )
 BUILD_REQUIREMENTS = ("mypy~=2.5.0", "types-grpcio>=1.0", "types-protobuf>=7.35")
 """mypyc is a part of mypy. It checks types first, and needs those of gRPC and protobuf for that."""

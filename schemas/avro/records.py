@@ -40,14 +40,19 @@ class AvroCodec:
 
     def decode(self, data: bytes) -> Any:
         """:raises InvalidRecordError: the data does not fit, or there is more of it than the schema says"""
-        reader = _Reader(data)
-        try:
-            value = reader.value(self._schema, self._schema.root_path)
-        except RecursionError:
-            raise InvalidRecordError("it is nested too deeply") from None
-        if reader.stream.read(1):
+        value, end, _ = self.decode_at(data, 0, len(data) + EMPTY_ITEMS_MAX)
+        if end < len(data):
             raise InvalidRecordError("it has more bytes than its schema says")
         return value
+
+    def decode_at(self, data: bytes, start: int, items_max: int) -> tuple[Any, int, int]:
+        """Returns the value that begins at `start`, its end, and how many of the items it has not used."""
+        reader = _Reader(data, items_max)
+        reader.stream.seek(start)
+        try:
+            return reader.value(self._schema, self._schema.root_path), reader.stream.tell(), reader.items_left
+        except RecursionError:
+            raise InvalidRecordError("it is nested too deeply") from None
 
     def encode(self, value: Any) -> bytes:
         """A missing field gets its default. :raises InvalidRecordError: the value does not fit"""
@@ -74,10 +79,10 @@ class AvroCodec:
 
 
 class _Reader:
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, data: bytes, items_max: int) -> None:
         self.stream = BytesIO(data)
         self._decoder: Any = BinaryDecoder(self.stream)  # type: ignore[no-untyped-call]
-        self._items_left = len(data) + EMPTY_ITEMS_MAX
+        self.items_left = items_max
 
     def value(self, schema: Type, path: str) -> Any:
         match schema.kind:
@@ -100,8 +105,8 @@ class _Reader:
         while count := self._scalar(_LONG, path):
             if count < 0:
                 self._scalar(_LONG, path)  # the size of the block
-            self._items_left -= abs(count)
-            if self._items_left < 0:
+            self.items_left -= abs(count)
+            if self.items_left < 0:
                 raise InvalidRecordError(f"{path} claims too many items")
             yield from range(abs(count))
 

@@ -1,0 +1,377 @@
+"""Avro records as Arrow arrays, and back. docs/use/dataframes.md has the table of types.
+
+Each place in a schema is a column, whose values are all converted at once. Only unions deal with nulls: they take them
+out before encoding, and put them in after decoding.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import struct
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ...schemas.avro.model import NO_DEFAULT, Type
+from ...schemas.avro.parser import parse
+from ...schemas.avro.records import EMPTY_ITEMS_MAX, AvroCodec
+from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, shown
+from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
+from . import ALIASES
+from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts, varint
+
+_DEPTH_MAX: Final = 50  # Arrow passes at most 64 levels to other libraries
+_COLUMNS_MAX: Final = 100_000  # named types that use each other can make a short schema very large
+_DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
+_UNITS: Final = {"s": "seconds", "ms": "millis", "us": "micros", "ns": "nanos"}
+_PRIMITIVES: Final = {"int": pa.int32(), "long": pa.int64(), "boolean": pa.bool_(), "bytes": pa.binary()} | {
+    kind: pa.type_for_alias(kind) for kind in ("null", "float", "double", "string")
+}
+_TIMES: Final = {
+    ("int", "date"): pa.date32(),
+    ("int", "time-millis"): pa.time32("ms"),
+    ("long", "time-micros"): pa.time64("us"),
+    **{("long", f"timestamp-{_UNITS[unit]}"): pa.timestamp(unit, "UTC") for unit in ("ms", "us", "ns")},
+    **{("long", f"local-timestamp-{_UNITS[unit]}"): pa.timestamp(unit) for unit in ("ms", "us", "ns")},
+    # Avro's own duration has no sign, and nothing below milliseconds. Other readers see these as plain numbers.
+    **{("long", f"arrow.duration-{word}"): pa.duration(unit) for unit, word in _UNITS.items()},
+}
+_SIZES: Final = {"boolean": 1, "float": 4, "double": 8, "string": -1, "bytes": -1}
+_WIDER: Final = (
+    dict.fromkeys((pa.int8(), pa.int16(), pa.uint8(), pa.uint16()), pa.int32())
+    | dict.fromkeys((pa.large_string(), pa.string_view(), pa.json_()), pa.string())
+    | dict.fromkeys((pa.large_binary(), pa.binary_view()), pa.binary())
+    | {pa.uint32(): pa.int64(), pa.uint64(): pa.decimal128(20, 0), pa.float16(): pa.float32()}
+    | {pa.date64(): pa.date32(), pa.time32("s"): pa.time32("ms"), pa.time64("ns"): pa.time64("us")}
+)
+_LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
+
+
+def columns(schema: Schema, message: Sequence[int] = (0,)) -> _Column:
+    """Avro has no `message`. :raises InvalidSchemaError: the schema cannot be used"""
+    root = parse(schema).root
+    return _column(root, root.root_path, (), iter(range(1, _COLUMNS_MAX)))
+
+
+def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
+    """Returns a schema that holds all values of a type. :raises InvalidSchemaError: Avro has none"""
+    name = re.sub(r"\W|^(?=\d|$)", "_", name[:1].upper() + name[1:], flags=re.ASCII)
+    return Schema(SchemaType.AVRO, json.dumps(_avro_type(arrow_type, name)))
+
+
+class _Column(NamedTuple):
+    """One place in a schema. That of the whole schema is its `Columns`."""
+
+    schema: Type
+    path: str
+    kind: str  # that of the schema, or "json"
+    type: pa.DataType
+    children: Sequence[_Column] = ()  # a map has two: its keys and its values
+    branches: Sequence[int] = ()  # the children of a union that are not null
+
+    def decode(self, data: pa.BinaryArray) -> pa.Array:
+        if not len(data):
+            return pa.nulls(0, self.type)
+        data = data.cast(pa.large_binary())
+        _, bounds, content = data.buffers()
+        offsets = memoryview(bounds)[data.offset * 8 : (data.offset + len(data) + 1) * 8].cast("q").tolist()
+        cursor, node = Cursor(content[offsets[0] : offsets[-1]].to_pybytes()), _node(self)
+        cursor.read_all(node, offsets, EMPTY_ITEMS_MAX)
+        return _array(self, node, pa.py_buffer(cursor.data))
+
+    def encode(self, values: pa.Array) -> list[bytes]:
+        values = _plain(values)
+        if values.null_count == len(values) and (self.kind == "null" or not len(values)):
+            return [b""] * len(values)
+        if values.null_count and self.kind != "union":
+            raise InvalidRecordError(f"{self.path} must not be null")
+        try:
+            return _ENCODERS.get(self.kind, _encode_scalars)(self, values)
+        except InvalidRecordError:
+            raise
+        except (ValueError, ArithmeticError, pa.ArrowException, RecursionError):  # their messages quote values
+            wanted = "JSON text" if self.kind == "json" else expectation(self.schema, is_python=True)
+            raise InvalidRecordError(f"{self.path} must be {wanted}, and this {values.type} is not") from None
+
+
+def _column(schema: Type, path: str, outer: tuple[Type, ...], budget: Iterator[int]) -> _Column:
+    if not next(budget, 0):
+        raise InvalidSchemaError(f"the schema has more than {_COLUMNS_MAX} fields once its named types are written out")
+    if schema.kind in ("record", "array", "map") and (schema in outer or len(outer) >= _DEPTH_MAX):
+        return _Column(schema, path, "json", pa.string())  # an Arrow type cannot contain itself
+    made, outer = partial(_Column, schema, path, schema.kind), (*outer, schema)
+    match schema.kind:
+        case "record":
+            children = [_column(each.type, f"{path}.{name}", outer, budget) for name, each in schema.fields.items()]
+            pairs = zip(schema.fields.values(), children, strict=True)
+            fields = [_field(each.name, child.type, each.aliases) for each, child in pairs]
+            return made(pa.struct(fields) if fields else pa.bool_(), children)  # Parquet has no empty struct
+        case "union":
+            children = [_column(each, path, outer, budget) for each in schema.members]
+            branches = {index: each for index, each in enumerate(children) if each.kind != "null"}
+            fields = [_branch_field(each, schema) for each in branches.values()] or [pa.field("", pa.null())]
+            return made(pa.struct(fields) if len(fields) > 1 else fields[0].type, children, list(branches))
+        case "array":
+            item = _column(schema.members[0], f"{path}[]", outer, budget)
+            return made(pa.list_(item.type), [item])
+        case "map":
+            entry = [_column(each, path + "{}", (*outer, schema), budget) for each in (Type("string"), *schema.members)]
+            return made(pa.map_(pa.string(), entry[1].type), entry)
+    if notation(schema) == "decimal" and schema.properties["precision"] <= _DIGITS_MAX:
+        return made(pa.decimal128(schema.properties["precision"], schema.properties.get("scale", 0)))
+    if schema.kind == "enum" or notation(schema) in ("decimal", "uuid"):
+        return made(pa.string())
+    plain = _PRIMITIVES.get(schema.kind, pa.binary(schema.size or -1))  # polars refuses the size 0
+    return made(_TIMES.get((schema.kind, schema.logical_type), plain))
+
+
+def _field(name: str, arrow_type: pa.DataType, aliases: Sequence[str]) -> pa.Field:
+    return pa.field(name, arrow_type, metadata={ALIASES: ",".join(aliases)} if aliases else None)
+
+
+def _branch_field(branch: _Column, union: Type) -> pa.Field:
+    """The name has a namespace only if another branch would have the same name."""
+    name, aliases = branch.schema.name, [each.rpartition(".")[2] for each in branch.schema.aliases]
+    is_unique = sum((each.name or each.kind).lower() == name.lower() for each in union.members) == 1
+    return _field(name if is_unique else branch.schema.branch_name, branch.type, aliases)
+
+
+def _node(column: _Column) -> Node:
+    path, children = column.path, [_node(each) for each in column.children]
+    match column.kind:
+        case "json":
+            return Texts(path, AvroCodec(column.schema).decode_at)
+        case "array" | "map":
+            return Blocks(path, [Node(path, children)])
+        case "record" | "union" | "int" | "long" | "enum":
+            return {"record": Node, "union": Branches}.get(column.kind, Longs)(path, children)
+    return Spans(path, [], _SIZES.get(column.kind, column.schema.size))
+
+
+def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
+    """Returns the values that a node has found in the data."""
+    if not node.count or column.type == pa.null():
+        return pa.nulls(node.count, column.type)
+    if isinstance(node, Texts):
+        return pa.array([json.dumps(each, ensure_ascii=False, separators=(",", ":")) for each in node.values])
+    notes = pa.Array.from_buffers(pa.int64(), len(node.notes) // 8, [None, pa.py_buffer(node.notes.getvalue())])
+    nodes = node.children[0].children if isinstance(node, Blocks) else node.children
+    arrays = [_array(child, each, data) for child, each in zip(column.children, nodes, strict=True)]
+    if column.kind == "record":
+        return pa.StructArray.from_arrays(arrays, type=column.type) if arrays else pa.repeat(True, node.count)
+    if column.kind == "union":
+        return _union_array(column, notes, arrays)
+    try:
+        if not arrays:
+            return _validated(_scalar_array(column, notes, data))
+        offsets = pa.concat_arrays([pa.array([0]), notes]).cast(pa.int32())
+    except (ValueError, IndexError, OverflowError):
+        raise InvalidRecordError(f"{column.path} is not a valid {notation(column.schema) or column.kind}") from None
+    lists = pa.ListArray.from_arrays(offsets, arrays[0])
+    _check_keys(column, lists, arrays[0])
+    return pa.MapArray.from_arrays(offsets, *arrays) if column.kind == "map" else lists
+
+
+def _union_array(column: _Column, notes: pa.Array, arrays: list[pa.Array]) -> pa.Array:
+    spread = []
+    for index in column.branches:
+        is_chosen = pc.equal(notes, index)
+        places = pc.subtract(pc.cumulative_sum(is_chosen.cast(pa.int64())), 1)
+        spread.append(arrays[index].take(pc.if_else(is_chosen, places, None)))
+    if len(spread) == 1:
+        return spread[0]
+    is_null = pc.invert(pc.is_in(notes, pa.array(column.branches)))
+    return pa.StructArray.from_arrays(spread, type=column.type, mask=is_null)
+
+
+def _scalar_array(column: _Column, notes: pa.Array, data: pa.Buffer) -> pa.Array:
+    if column.kind == "enum":
+        return pa.array(column.schema.symbols, pa.string()).take(notes)
+    if column.kind in ("int", "long"):
+        return notes.cast(_PRIMITIVES[column.kind]).view(column.type)
+    # As offsets, the notes describe the values and the gaps between them.
+    spans = pa.Array.from_buffers(pa.large_binary(), len(notes) - 1, [None, notes.buffers()[1], data])
+    raw = spans.take(pa.arange(0, len(notes), 2))
+    if pa.types.is_decimal(column.type):
+        items = [int.from_bytes(each, signed=True).to_bytes(16, "little", signed=True) for each in raw.to_pylist()]
+        return pa.array(items, pa.binary(16)).view(column.type)
+    if notation(column.schema):
+        return pa.array([shown(each, column.schema) for each in raw.to_pylist()], column.type)
+    if column.kind == "boolean":
+        return pa.array([False, True]).take(raw.cast(pa.binary(1)).view(pa.uint8()))
+    if column.kind in ("float", "double"):
+        return raw.cast(pa.binary(column.type.byte_width)).view(column.type)
+    return raw.cast(pa.binary()).view(column.type) if column.kind == "string" else raw.cast(column.type)
+
+
+def _validated(values: pa.Array) -> pa.Array:
+    """:raises ValueError: a text is not UTF-8, a time is not within a day, or a decimal has too many digits"""
+    values.validate(full=True)
+    return values
+
+
+def _check_keys(column: _Column, lists: pa.Array, keys: pa.Array) -> None:
+    """Most readers would drop one of two values with the same key, and DuckDB would refuse the whole batch."""
+    if column.kind == "map" and len(keys):
+        numbers = _plain(keys).dictionary_encode().indices
+        if len(pc.add(pc.multiply(pc.list_parent_indices(lists), len(keys)), numbers).unique()) < len(keys):
+            raise InvalidRecordError(f"{column.path} has a key twice")
+
+
+def _encode_scalars(column: _Column, values: pa.Array) -> list[bytes]:
+    schema, kind = column.schema, column.kind
+    if notation(schema) in ("decimal", "uuid"):
+        raw = [raw_of(json_of(each, schema), schema) for each in values.to_pylist()]
+    elif kind == "string" and values.type == pa.uuid():
+        raw = [str(each).encode() for each in values.to_pylist()]
+    else:
+        values = _validated(_cast(values, column.type))
+        if kind == "json":
+            return [AvroCodec(schema).encode(json.loads(each)) for each in values.to_pylist()]
+        if kind == "enum":
+            return [varint(schema.symbols.index(each)) for each in values.to_pylist()]
+        if kind in ("int", "long"):
+            return list(map(varint, values.view(_PRIMITIVES[kind]).to_pylist()))
+        if kind in ("boolean", "float", "double"):
+            return list(map(struct.Struct("<?" if kind == "boolean" else f"<{kind[0]}").pack, values.to_pylist()))
+        raw = values.cast(pa.binary()).to_pylist()
+    if kind == "fixed" and set(map(len, raw)) != {schema.size}:
+        raise ValueError
+    return raw if kind == "fixed" else [varint(len(each)) + each for each in raw]
+
+
+def _encode_records(column: _Column, values: pa.Array) -> list[bytes]:
+    """A missing field gets its default, or null if it has none."""
+    given = {} if values.type == column.type == pa.bool_() and not values.false_count else _fields(values)
+    if unknown := given.keys() - column.schema.fields.keys():
+        raise InvalidRecordError(f"{column.path} has no field {min(unknown)!r}")
+    parts = [[b""] * len(values)]
+    for (name, field), child in zip(column.schema.fields.items(), column.children, strict=True):
+        if name in given or field.default is NO_DEFAULT:
+            parts.append(child.encode(given.get(name, pa.nulls(len(values)))))
+        else:
+            parts.append([AvroCodec(Type("record", column.path, fields={name: field})).encode({})] * len(values))
+    return list(map(b"".join, zip(*parts, strict=True)))
+
+
+def _encode_lists(column: _Column, values: pa.Array) -> list[bytes]:
+    """A map may also be given as a list of structs, each with a key and a value."""
+    values = values.cast(pa.list_(values.type.field(0))) if pa.types.is_map(values.type) else values
+    if type(values.type) not in _LISTS:
+        raise ValueError
+    if not len(flat := values.flatten()):
+        return [b"\0"] * len(values)
+    arrays = list(_fields(flat).values()) if column.kind == "map" else [flat]
+    parts = [child.encode(each) for child, each in zip(column.children, arrays, strict=True)]
+    _check_keys(column, values, arrays[0])
+    items, sizes = map(b"".join, zip(*parts, strict=True)), values.value_lengths().to_pylist()
+    return [b"".join((varint(size), *islice(items, size), b"\0")) if size else b"\0" for size in sizes]
+
+
+def _encode_unions(column: _Column, values: pa.Array) -> list[bytes]:
+    if values.null_count == len(values):
+        return _encode_branches(column, {}, len(values))
+    if len(column.branches) > 1 and pa.types.is_struct(values.type) and {*values.type.names} <= {*column.type.names}:
+        given = {column.branches[column.type.get_field_index(name)]: each for name, each in _fields(values).items()}
+        return _encode_branches(column, given, len(values))
+    errors = []  # any other column goes into one branch that takes it, preferably one of the same type
+    for index in sorted(column.branches, key=lambda index: column.children[index].type != values.type):
+        try:
+            return _encode_branches(column, {index: values}, len(values))
+        except InvalidRecordError as error:
+            errors.append(str(error))
+    raise InvalidRecordError(", or ".join(dict.fromkeys(errors))[:1000] or f"{column.path} must be null")
+
+
+def _encode_branches(column: _Column, given: dict[int, pa.Array], count: int) -> list[bytes]:
+    null = next((varint(index) for index, each in enumerate(column.children) if each.kind == "null"), b"")
+    encoded = [null] * count
+    for index, values in given.items():
+        rows, tag = pc.indices_nonzero(_plain(values).is_valid()).cast(pa.int32()), varint(index)
+        if len(rows) < count:  # `take` and `filter` refuse the string_view that polars uses
+            values = pa.ListViewArray.from_arrays(rows, pa.repeat(1, len(rows)), values).flatten()
+        for row, item in zip(rows.to_pylist(), column.children[index].encode(values), strict=True):
+            if encoded[row] != null:
+                raise InvalidRecordError(f"{column.path} has values for two branches")
+            encoded[row] = tag + item
+    if not all(encoded):
+        raise InvalidRecordError(f"{column.path} must not be null")
+    return encoded
+
+
+_ENCODERS: Final = {"record": _encode_records, "array": _encode_lists, "map": _encode_lists, "union": _encode_unions}
+
+
+def _fields(values: pa.Array) -> dict[str, pa.Array]:
+    if not pa.types.is_struct(values.type) or len(set(values.type.names)) < values.type.num_fields:
+        raise ValueError
+    return dict(zip(values.type.names, values.flatten(), strict=True))
+
+
+def _plain(values: pa.Array) -> pa.Array:
+    if not pa.types.is_dictionary(values.type):
+        return values
+    is_view = values.type.value_type == pa.string_view()
+    return (values.dictionary.cast(pa.string()) if is_view else values.dictionary).take(values.indices)
+
+
+def _family(arrow_type: pa.DataType) -> object:
+    if pa.types.is_integer(arrow_type) or pa.types.is_floating(arrow_type) or pa.types.is_decimal(arrow_type):
+        return "number"
+    if pa.types.is_timestamp(arrow_type) or pa.types.is_time(arrow_type):
+        return "time" if pa.types.is_time(arrow_type) else "UTC" if arrow_type.tz else "local"
+    return pa.binary().id if pa.types.is_fixed_size_binary(arrow_type) else _WIDER.get(arrow_type, arrow_type).id
+
+
+def _cast(values: pa.Array, wanted: pa.DataType) -> pa.Array:
+    """Arrow would also cast a number to a text or a local time to UTC, and round floats. :raises ValueError"""
+    cast = values.cast(wanted)
+    is_rounded = pa.types.is_floating(wanted) and values.type not in (wanted, pa.float16())
+    is_rounded = is_rounded and pc.or_(pc.equal(cast.cast(values.type), values), pc.is_nan(cast)).false_count
+    if is_rounded or _family(values.type) != _family(wanted):
+        raise ValueError
+    return cast
+
+
+def _avro_type(arrow_type: pa.DataType, path: str) -> Any:
+    if pa.types.is_dictionary(arrow_type):
+        return _avro_type(arrow_type.value_type, path)
+    if pa.types.is_timestamp(arrow_type):
+        arrow_type = pa.timestamp("ms" if arrow_type.unit == "s" else arrow_type.unit, arrow_type.tz and "UTC")
+    name = f"{path}_type" if "." in path else path  # a column may be called "string", and a type may not
+    if pa.types.is_struct(arrow_type) and arrow_type.num_fields:
+        return {"type": "record", "name": name, "fields": list(_avro_fields(arrow_type, path))}
+    if pa.types.is_map(arrow_type) and _avro_type(arrow_type.key_type, path) == "string":
+        return {"type": "map", "values": _optional(arrow_type.item_field, f"{path}.value")}
+    if type(arrow_type) in _LISTS:
+        return {"type": "array", "items": _optional(arrow_type.value_field, f"{path}.item")}
+    if pa.types.is_fixed_size_binary(arrow_type):
+        return {"type": "fixed", "name": name, "size": arrow_type.byte_width}
+    if arrow_type == pa.uuid():
+        return {"type": "string", "logicalType": "uuid"}
+    wider = _WIDER.get(arrow_type, arrow_type)
+    if pa.types.is_decimal(wider) and 0 <= wider.scale <= wider.precision:
+        return {"type": "bytes", "logicalType": "decimal", "precision": wider.precision, "scale": wider.scale}
+    for key, known in (*_PRIMITIVES.items(), *_TIMES.items()):
+        if known == wider:
+            return key if isinstance(key, str) else {"type": key[0], "logicalType": key[1]}
+    raise InvalidSchemaError(f"{path} has the type {arrow_type}, which Avro does not have. Cast it, or leave it out")
+
+
+def _avro_fields(record: pa.StructType, path: str) -> Iterator[dict[str, Any]]:
+    for field in record:
+        if not (field.name.isascii() and field.name.isidentifier()) or record.get_field_index(field.name) < 0:
+            rule = "Avro's names are unique, have only A-Z, a-z, 0-9 and _, and do not begin with a digit"
+            raise InvalidSchemaError(f"{path} has the column {field.name!r}. Rename it: {rule}")
+        default = {"default": None} if field.nullable else {}
+        yield {"name": field.name, "type": _optional(field, f"{path}.{field.name}"), **default}
+
+
+def _optional(field: pa.Field, path: str) -> Any:
+    avro_type = _avro_type(field.type, path)
+    return ["null", avro_type] if field.nullable and avro_type != "null" else avro_type

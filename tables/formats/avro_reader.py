@@ -1,0 +1,152 @@
+"""The loop over Avro's bytes, which the compiled build compiles. Pure.
+
+There is one node for each place in a schema. A node only notes where its values are, as 64-bit integers, and `avro.py`
+makes Arrow arrays of these notes. The checks that Arrow can do for a whole array, such as UTF-8, are left to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from librt.strings import BytesWriter, write_i64_le
+
+from ...schemas.schema import InvalidRecordError
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+
+
+class Cursor:
+    """A position in the joined bytes of many records. `end` and `items_left` are the limits of the current record."""
+
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+        self.position: i64 = 0
+        self.end: i64 = 0
+        self.items_left: i64 = 0
+
+    def read_all(self, root: Node, offsets: list[int], empty_items_max: i64) -> None:
+        """`offsets` are those of an Arrow array, and the first of them stands for the start of the data."""
+        first: i64 = offsets[0]
+        for index in range(1, len(offsets)):
+            self.end = offsets[index] - first
+            self.items_left = self.end - self.position + empty_items_max
+            root.read(self)
+            if self.position != self.end:
+                raise InvalidRecordError("it has more bytes than its schema says")
+
+    def long(self, path: str) -> i64:
+        """Reads a zigzag varint. The sign is kept apart, so that 63 bits are enough for the rest."""
+        if self.position >= self.end:
+            raise InvalidRecordError(f"{path} is cut off")
+        byte: i64 = self.data[self.position]
+        self.position += 1
+        sign = byte & 1
+        number = (byte & 0x7F) >> 1
+        shift: i64 = 6
+        while byte > 0x7F:
+            if self.position >= self.end:
+                raise InvalidRecordError(f"{path} is cut off")
+            byte = self.data[self.position]
+            self.position += 1
+            if shift == 62 and byte > 1:
+                raise InvalidRecordError(f"{path} has a number of more than 64 bits")
+            number |= (byte & 0x7F) << shift
+            shift += 7
+        return number ^ -sign
+
+
+class Node:
+    """Reads a record, and only counts. Without children, it reads a null."""
+
+    def __init__(self, path: str, children: list[Node], size: int = 0) -> None:
+        self.path = path
+        self.children = children
+        self.size: i64 = size
+        self.count: i64 = 0
+        self.notes = BytesWriter()
+
+    def read(self, cursor: Cursor) -> None:
+        self.count += 1
+        for child in self.children:
+            child.read(cursor)
+
+
+class Longs(Node):
+    """Notes each number."""
+
+    def read(self, cursor: Cursor) -> None:
+        self.count += 1
+        write_i64_le(self.notes, cursor.long(self.path))
+
+
+class Spans(Node):
+    """Notes the start and the end of each value. If `size` is -1, each value begins with its size."""
+
+    def read(self, cursor: Cursor) -> None:
+        size = cursor.long(self.path) if self.size < 0 else self.size
+        if size < 0 or size > cursor.end - cursor.position:
+            raise InvalidRecordError(f"{self.path} is cut off, or has a wrong length")
+        self.count += 1
+        write_i64_le(self.notes, cursor.position)
+        cursor.position += size
+        write_i64_le(self.notes, cursor.position)
+
+
+class Branches(Node):
+    """Notes which branch of a union each value has."""
+
+    def read(self, cursor: Cursor) -> None:
+        index = cursor.long(self.path)
+        if index < 0 or index >= len(self.children):
+            raise InvalidRecordError(f"{self.path} has a branch that its schema does not have")
+        self.count += 1
+        write_i64_le(self.notes, index)
+        self.children[index].read(cursor)
+
+
+class Blocks(Node):
+    """Notes the number of items up to the end of each array or map."""
+
+    def read(self, cursor: Cursor) -> None:
+        item = self.children[0]
+        while left := cursor.long(self.path):
+            if left > cursor.items_left or left < -cursor.items_left:
+                raise InvalidRecordError(f"{self.path} claims too many items")
+            if left < 0:
+                left = -left
+                cursor.long(self.path)  # the size of the block
+            cursor.items_left -= left
+            while left:
+                item.read(cursor)
+                left -= 1
+        self.count += 1
+        write_i64_le(self.notes, item.count)
+
+
+class Texts(Node):
+    """Keeps the values that `AvroCodec.decode_at` reads."""
+
+    def __init__(self, path: str, decode_at: Callable[[bytes, int, int], tuple[object, int, int]]) -> None:
+        super().__init__(path, [])
+        self.decode_at = decode_at
+        self.values: list[object] = []
+
+    def read(self, cursor: Cursor) -> None:
+        value, cursor.position, cursor.items_left = self.decode_at(cursor.data, cursor.position, cursor.items_left)
+        if cursor.position > cursor.end:
+            raise InvalidRecordError(f"{self.path} is cut off")
+        self.count += 1
+        self.values.append(value)
+
+
+def varint(number: int) -> bytes:
+    """Returns the bytes of an int or a long."""
+    rest = number * 2 if number >= 0 else ~number * 2 + 1
+    written = BytesWriter()
+    while rest > 0x7F:
+        written.append(rest & 0x7F | 0x80)
+        rest >>= 7
+    written.append(rest)
+    return written.getvalue()
