@@ -46,9 +46,11 @@ class History:
         downloads: Downloads,
         clock: Clock,
         wake: Callable[[], None],
+        recovery_offset: Callable[[], int] = int,
     ) -> None:
         """`record` returns what the metadata say now. `wake` is called when a download has ended that a read needs."""
         self._record = record
+        self._recovery_offset = recovery_offset
         self._store = store
         self._downloads = downloads
         self._clock = clock
@@ -60,6 +62,15 @@ class History:
         self.loading: asyncio.Task[None] | None = None
         self.list_error: BucketError | None = None  # of the last attempt to load it
         self.damaged: Final[dict[Block, str]] = {}
+
+    @property
+    def is_adopted(self) -> bool:
+        """False after `klamm recover`, until a leader has looked for objects that the metadata have forgotten."""
+        return self._record().recovery_offset == self._recovery_offset()
+
+    @property
+    def may_be_tiered(self) -> bool:
+        return self._record().is_tiered or not self.is_adopted
 
     # --- the list --------------------------------------------------------------------------------------------
 

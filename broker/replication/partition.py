@@ -209,6 +209,11 @@ class Partition:
         self.tiered_start = Offset(record.start_offset) if record.is_tiered else None
         self.log.uploaded_below = Offset(record.end_offset if record.is_tiered else 0)
 
+    @property
+    def follower_start(self) -> Offset:
+        """Where a new replica begins. Recovered metadata may know less of the bucket than this disk has dropped."""
+        return Offset(max(self.log.uploaded_below if self.remote.newest else 0, self.log.log_start_offset))
+
     def continues(self, end_offset: int, leader_epoch: int) -> bool:
         """False if this log is known to lack the batch of that epoch which ends at `end_offset`."""
         known = self.log.epoch_cache.epoch_for_offset(end_offset - 1)

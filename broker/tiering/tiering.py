@@ -119,7 +119,12 @@ class Tiering:
 
     def _give_history(self, partition: Partition) -> None:
         partition.history = History(
-            lambda: partition.remote, self.bucket, self.downloads, self.clock, partition.wake_fetches
+            lambda: partition.remote,
+            self.bucket,
+            self.downloads,
+            self.clock,
+            partition.wake_fetches,
+            lambda: self.recovery.offset,
         )
 
     def start(self) -> None:
@@ -267,7 +272,6 @@ class Tiering:
     def _report_damage(self, partition: Partition, history: History) -> None:
         name, record, problems = partition.log.topic_partition, partition.remote, self._partitions.problems
         end_offset: int = partition.log.log_start_offset
-        is_adopted = record.recovery_offset == self.recovery.offset  # until then, the bucket may have more
         if history.damaged or history.list_error is not None:  # another leader may have repaired or deleted that
             with suppress(Downloading, BucketError):
                 history.object_list()
@@ -280,7 +284,9 @@ class Tiering:
                 block.end_offset,
                 f"The object {history.damaged[block]}",
             )
-        elif record.is_tiered and record.end_offset < end_offset and partition.leader is not None and is_adopted:
+        elif (
+            record.is_tiered and record.end_offset < end_offset and partition.leader is not None and history.is_adopted
+        ):
             first_offset, reason = record.end_offset, "No object has these records"
         else:
             problems.clear(*name, ProblemKind.BUCKET_DAMAGED)

@@ -303,7 +303,7 @@ class Uploader:
 
     async def prepare_producers(self) -> None:
         """Computes what a new follower needs to begin where the bucket ends. It reads only the disk."""
-        offset, self.leader.wants_producers = self.partition.remote.end_offset, False
+        offset, self.leader.wants_producers = self.partition.follower_start, False
         try:
             self.leader.uploaded_producers = offset, encode_producers(await self._producers_at(offset), self._log)
         except KafkaError as error:  # the follower asks again

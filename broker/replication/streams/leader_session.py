@@ -459,7 +459,7 @@ class LeaderSession:
             _fill_log_start(data, partition)
         data.high_watermark = partition.high_watermark if leader is None else leader.state.high_watermark
         found: ErrorCode | EpochEndOffset | None = self._refusal(partition, position)
-        if found is None and partition.tiered_start is not None:
+        if found is None and partition.history is not None and partition.history.may_be_tiered:
             found = _skip_history(data, partition, position)
         found = found or _error_or_divergence(partition, position, self.broker_id)
         if isinstance(found, ErrorCode):
@@ -527,11 +527,11 @@ def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Po
 
     It gets the producers' state from this leader, so that this works while the bucket is down.
     """
-    leader, log, end_offset = partition.leader, partition.log, partition.remote.end_offset
+    leader, log, end_offset = partition.leader, partition.log, partition.follower_start
     is_empty = position.log_start_offset == position.fetch_offset
-    if leader is None or partition.history is None or not (is_empty or position.fetch_offset < log.log_start_offset):
+    if leader is None or not (is_empty or position.fetch_offset < log.log_start_offset):
         return None
-    if not partition.remote.newest or end_offset < max(position.fetch_offset, log.log_start_offset):
+    if not end_offset or end_offset < position.fetch_offset:
         return None
     known = leader.uploaded_producers
     if known is None or known[0] != end_offset:
@@ -540,8 +540,9 @@ def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Po
     data.producers = known[1]
     if position.fetch_offset == end_offset:
         return None
-    data.log_start_offset = data.explained_to = end_offset
-    data.due_ms = 0
+    if end_offset == log.uploaded_below:
+        data.log_start_offset = data.explained_to = end_offset
+        data.due_ms = 0
     return ErrorCode.OFFSET_OUT_OF_RANGE
 
 
