@@ -16,7 +16,7 @@ from .record_errors import JSON_ERRORS
 from .wire import NO_INDEXES_HINT, read_indexes, write_indexes
 
 
-class _MessageCodec:
+class MessageCodec:
     """For the bytes after the indexes."""
 
     def __init__(self, pool: Any, name: str) -> None:
@@ -79,23 +79,28 @@ def _counted_without_maps(names: dict[Indexes, str]) -> dict[Indexes, str]:
     return {renumbered[indexes]: name for indexes, name in names.items()}
 
 
+def message_names(loaded: LoadedFile) -> dict[Indexes, str]:
+    """The full name of the message that each of a record's possible indexes stand for."""
+    names = {indexes: name for name, indexes, each in messages_of(loaded.file) if not each.options.map_entry}
+    # Confluent's JavaScript serializer does not count maps. Its indexes are tried where they can mean nothing else.
+    return names | {indexes: name for indexes, name in _counted_without_maps(names).items() if indexes not in names}
+
+
 class IndexedCodec:
     """For records that begin with the indexes of their message. It encodes `message`, or else the first one."""
 
     def __init__(self, loaded: LoadedFile, message: str) -> None:
         self._pool = loaded.pool
-        self._names = {indexes: name for name, indexes, each in messages_of(loaded.file) if not each.options.map_entry}
-        self._codecs: dict[Indexes, _MessageCodec] = {}
+        self._names = message_names(loaded)
+        self._codecs: dict[Indexes, MessageCodec] = {}
         if not self._names:
             raise InvalidSchemaError("the schema has no message")
         wanted = (message.removeprefix("."), qualified(loaded.file.package, message))
         found = [indexes for indexes, name in self._names.items() if name in wanted or not message]
         if not found:
-            names = ", ".join(list(self._names.values())[:20])
+            names = ", ".join(list(dict.fromkeys(self._names.values()))[:20])
             raise InvalidSchemaError(f"the schema has no message {message}; it has {names}")
         self._encoded = found[0]
-        # Confluent's JavaScript serializer does not count maps. Its indexes are tried where they can mean nothing else.
-        self._names = _counted_without_maps(self._names) | self._names
 
     def decode(self, data: bytes) -> Any:
         codec, rest = self._split(data)
@@ -112,13 +117,13 @@ class IndexedCodec:
     def encode(self, value: Any) -> bytes:
         return write_indexes(self._encoded) + self._codec(self._encoded).encode(value)
 
-    def _split(self, data: bytes) -> tuple[_MessageCodec, bytes]:
+    def _split(self, data: bytes) -> tuple[MessageCodec, bytes]:
         indexes, start = read_indexes(data)
         if indexes not in self._names:
             raise InvalidRecordError(f"the record's indexes name no message of the schema {NO_INDEXES_HINT}")
         return self._codec(indexes), data[start:]
 
-    def _codec(self, indexes: Indexes) -> _MessageCodec:
+    def _codec(self, indexes: Indexes) -> MessageCodec:
         if indexes not in self._codecs:
-            self._codecs[indexes] = _MessageCodec(self._pool, self._names[indexes])
+            self._codecs[indexes] = MessageCodec(self._pool, self._names[indexes])
         return self._codecs[indexes]
