@@ -123,6 +123,9 @@ class RegistryClient:
             login = base64.b64encode(f"{settings.user}:{settings.password}".encode()).decode()
             self._headers["Authorization"] = f"Basic {login}"
 
+    def __reduce__(self) -> tuple[type[RegistryClient], tuple[RegistrySettings]]:
+        return type(self), (self.settings,)  # a TLS context cannot be pickled
+
     @property
     def name(self) -> str:
         """Names the registry in a sentence."""

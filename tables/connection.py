@@ -16,7 +16,7 @@ from ..schemas.registry_client import RegistryClient, RegistrySettings
 from ..schemas.registry_login import addresses, with_login
 
 if TYPE_CHECKING:
-    from .source import Source  # type: ignore[attr-defined,unused-ignore]
+    from .source import Source
 
 _LOGIN_ADVICE = "pass registry_url together with the cluster's login, or as https://USER:PASSWORD@HOST:PORT"
 
@@ -63,7 +63,7 @@ class Connection:
 
     def source(self, **options: Any) -> Source:
         """Returns a new reader, which is a context manager. It takes the other options of `open_source`."""
-        from .source import open_source  # type: ignore[attr-defined,unused-ignore]
+        from .source import open_source
 
         return open_source(kafka=self.kafka, **self.arguments, **options)
 
