@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final, cast
 
 import typer
@@ -18,12 +19,14 @@ from ..client.operations.record_range import END, START, RecordRange, parse_offs
 from ..client.operations.units import timestamp_text
 from ..client.structs import ConsumerRecord
 from ..schemas import wire_format
+from ..schemas.registry_client import printable
 from ..schemas.sandbox import BlockingSandbox
+from ..schemas.schema import InvalidRecordError
 from .arguments import now_ms, reading_option
-from .chosen_registry import RegistryUrl, known_registry
+from .chosen_registry import RegistryUrl, known_registry, registry_errors
 from .completion import complete_topic
 from .record_schemas import Decoding
-from .terminal.output import BootstrapServers, client_errors, connected_admin, reachable_servers
+from .terminal.output import BootstrapServers, client_errors, connected_admin, fail, reachable_servers, say
 
 if TYPE_CHECKING:
     from ..client.arguments import IsolationLevel
@@ -120,6 +123,23 @@ def consume(
     raw: Annotated[
         bool, typer.Option("--raw", help="Do not decode keys and values, even if a schema registry is known.")
     ] = False,
+    output: Annotated[
+        Path | None,
+        typer.Option(
+            "--output",
+            metavar="FILE",
+            dir_okay=False,
+            help="Write the committed records of one topic to a .parquet or .csv file, with a column for each field. "
+            "Without a range, all that exist now.",
+        ),
+    ] = None,
+    latest: Annotated[
+        bool, typer.Option("--latest", help="With --output: only the last record of each key that is not deleted.")
+    ] = False,
+    keep_bad: Annotated[
+        bool, typer.Option("--keep-bad", help="With --output: a record that cannot be decoded is a row with _error.")
+    ] = False,
+    prefix: Annotated[str, typer.Option(help="With --output: how the names of columns such as _offset begin.")] = "_",
     bootstrap_servers: BootstrapServers = None,
     registry_url: RegistryUrl = None,
     as_json: Annotated[
@@ -134,6 +154,31 @@ def consume(
     from ..client.consumer import Consumer  # here, because it imports grpc
 
     wanted = _parse_range(from_beginning, offset, timestamp, exit_at_end)
+    if output is not None:
+        if len(topics) > 1 or regex or as_json or (group, share, output_format) != (None, None, None):
+            raise typer.BadParameter("--output takes one topic, and no --regex, --group, --share, --format or --json")
+        if output.suffix.lower() not in (".parquet", ".csv") or not output.parent.is_dir():
+            raise typer.BadParameter("must be a .parquet or .csv file in a folder that exists", param_hint="--output")
+        registry = None if raw else known_registry(context, registry_url)
+        with registry_errors(), _table_errors():
+            from ..tables import files, scan
+
+            table = scan(
+                topics[0],
+                offset=":end" if offset is None and timestamp is None else wanted,
+                partitions=partition or None,
+                latest=latest,
+                raw=raw,
+                on_error="keep" if keep_bad else "raise",
+                prefix=prefix,
+                bootstrap_servers=reachable_servers(bootstrap_servers),
+                registry_url=registry.settings if registry else "",
+            )
+            count = files.save(table.reader(), output, max_messages)
+        say(f"Wrote {count:,} row{'s' * (count != 1)} to {output}.", sys.stderr)
+        return
+    if latest or keep_bad or prefix != "_":
+        raise typer.BadParameter("--latest, --keep-bad and --prefix need --output")
     if as_json and output_format is not None:
         raise typer.BadParameter("--format and --json cannot be used together")
     if group is not None and (partition or wanted.start not in (START, END) or wanted.end not in (None, END)):
@@ -180,6 +225,16 @@ def consume(
         if wanted == RecordRange() and group is None and sys.stdout.isatty():
             print("Waiting for new records. To see older ones, use --from-beginning.", file=sys.stderr)
         _print_records(consumer, ends, max_messages, layout, decoding)
+
+
+@contextmanager
+def _table_errors() -> Iterator[None]:
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        fail(f"--output needs the package {error.name}: pip install 'klamm[tables]'")
+    except InvalidRecordError as error:
+        fail(f"{printable(str(error)).rstrip('.')}. Nothing was written; to keep such records, use --keep-bad")
 
 
 def _shown_parts(output_format: str | None, as_json: bool) -> list[wire_format.Part]:

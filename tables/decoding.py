@@ -61,7 +61,9 @@ class Decoder:
         own |= {"headers": HEADERS, "deleted": pa.bool_(), "error": pa.string(), "value": pa.binary()}
         own = {self._prefix + name: of for name, of in own.items()}
         if taken := own.keys() & self._value.type.names:
-            raise InvalidSchemaError(f"{self._topic} has a field named {min(taken)}; choose another prefix, such as 'kafka_'")
+            raise InvalidSchemaError(
+                f"{self._topic} has a field named {min(taken)}; choose another prefix, such as 'kafka_'"
+            )
         self.schema = pa.schema([*self._value.type, *own.items()])
 
     def extended_for(self, raw: pa.RecordBatch) -> Decoder:
@@ -90,7 +92,12 @@ class Decoder:
         if values is not None:
             fields = (pc.if_else(messages.is_null(), values, None) if key_errors else values).flatten()
             undecoded = pc.if_else(messages.is_valid(), content, None) if errors else pa.nulls(count, pa.binary())
-        own = [raw["_partition"], raw["_offset"], raw["_timestamp"], *([raw["_key"]] if keys is None else keys.flatten())]
+        own = [
+            raw["_partition"],
+            raw["_offset"],
+            raw["_timestamp"],
+            *([raw["_key"]] if keys is None else keys.flatten()),
+        ]
         columns = [*fields, *own, raw["_headers"], content.is_null(), messages, undecoded]
         return pa.RecordBatch.from_arrays(columns, schema=self.schema)
 

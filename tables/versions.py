@@ -109,7 +109,12 @@ class Column:
 def _signs(field: pa.Field, version: Version) -> tuple[list[Hashable], ...]:
     metadata = field.metadata or {}
     aliases: list[Hashable] = [(name,) for name in metadata.get(ALIASES, b"").decode().split(",") if name]
-    return [(version.message, metadata.get(NUMBER))], [field.name], aliases, [] if NUMBER in metadata else [(field.name,)]
+    return (
+        [(version.message, metadata.get(NUMBER))],
+        [field.name],
+        aliases,
+        [] if NUMBER in metadata else [(field.name,)],
+    )
 
 
 def _items(of: pa.DataType) -> list[pa.Field]:

@@ -1,0 +1,37 @@
+"""A progress bar for a terminal or a notebook."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+
+@contextmanager
+def progress_bar(text: str, total: int, is_wanted: bool) -> Iterator[Callable[[int], None]]:
+    """Yields a function that advances the bar. Anywhere else, as in a log file, nothing is shown."""
+    ipython: Any = sys.modules.get("IPython")
+    in_notebook = ipython is not None and hasattr(ipython.get_ipython(), "kernel")
+    if not (is_wanted and (in_notebook or (sys.stderr is not None and sys.stderr.isatty()))):
+        yield lambda _: None
+        return
+    from rich.console import Console
+    from rich.progress import Progress
+
+    bar = Progress(console=Console(stderr=True), transient=True, redirect_stdout=False, redirect_stderr=False)
+    task = bar.add_task(text, total=total)
+    if not in_notebook:
+        with bar:
+            yield lambda count: bar.advance(task, count)
+        return
+    shown = ipython.display.display(bar, display_id=True)  # rich's own live display would need ipywidgets
+
+    def advance(count: int) -> None:
+        bar.advance(task, count)
+        shown.update(bar)
+
+    try:
+        yield advance
+    finally:
+        shown.update({"text/plain": ""}, raw=True)
