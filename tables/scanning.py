@@ -1,4 +1,4 @@
-"""`scan`: a fixed range of a topic as Arrow data, for polars, pandas, DuckDB and every other reader of Arrow streams."""
+"""`scan`: a fixed range of a topic as Arrow data, for polars, pandas, DuckDB and other readers of Arrow streams."""
 
 from __future__ import annotations
 

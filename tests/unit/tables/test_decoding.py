@@ -1,0 +1,188 @@
+"""Records with many schemas, and bad ones, become rows. The registry runs in this process."""
+
+from __future__ import annotations
+
+import io
+import json
+import pickle
+from collections.abc import Iterator
+from typing import Any
+from uuid import UUID
+
+import fastavro
+import pyarrow as pa
+import pytest
+from google.protobuf.descriptor_pb2 import EnumValueDescriptorProto
+from harness.registry_api import RegistryApi, record
+from klamm.schemas.registry_client import RegistryClient, RegistrySettings, RegistryUnavailableError
+from klamm.schemas.wire_format import frame
+from klamm.tables import InvalidRecordError, InvalidSchemaError
+from klamm.tables.decoding import Decoder
+from klamm.tables.raw import from_lists
+
+pytestmark = pytest.mark.slow
+
+V1, V2 = record(id="int"), record(id="long", note=("string", ""))
+OWN = ["_partition", "_offset", "_timestamp", "_key", "_headers", "_deleted", "_error", "_value"]
+
+
+class Registry(RegistryClient):
+    def __init__(self, api: RegistryApi) -> None:
+        super().__init__(RegistrySettings(url="http://registry"))
+        self.api, self.is_down, self.requests = api, False, 0
+
+    def __deepcopy__(self, _: object) -> Registry:
+        return self
+
+    def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
+        self.requests += 1
+        if self.is_down:
+            raise ConnectionRefusedError
+        response = self.api.send(f"{method} {path}")
+        return response.status_code, response.content
+
+    def add(self, schema: str, subject: str = "t-value", kind: str = "AVRO") -> int:
+        return self.api.register(subject, schema, schemaType=kind)[0]
+
+    def avro(self, schema: str, value: Any, subject: str = "t-value") -> bytes:
+        return frame(self.add(schema, subject), avro(schema, value))
+
+
+@pytest.fixture
+def registry() -> Iterator[Registry]:
+    with RegistryApi() as api:
+        api("PUT /config", compatibility="NONE")
+        yield Registry(api)
+
+
+def avro(schema: str, value: Any) -> bytes:
+    fastavro.schemaless_writer(data := io.BytesIO(), json.loads(schema), value)
+    return data.getvalue()
+
+
+def raw(*values: bytes | None, keys: Any = None, headers: Any = None) -> pa.RecordBatch:
+    count = len(values)
+    columns = [7] * count, range(count), [0] * count, keys or [None] * count, headers or [[]] * count, values
+    batch = from_lists(columns)
+    return pa.concat_batches([batch, batch])[count:]
+
+
+def rows(decoder: Decoder, batch: pa.RecordBatch, *names: str) -> list[tuple[Any, ...]]:
+    decoded = decoder.decode(batch)
+    decoded.validate(full=True)
+    return [tuple(row.values()) for row in decoded.select(names).to_pylist()]
+
+
+def test_each_record_is_read_with_its_writers_schema_and_keeps_its_place(registry: Registry) -> None:
+    old, new = registry.avro(V1, {"id": 1}), registry.avro(V2, {"id": 2**40, "note": "x"})
+    guid = b"\1" + UUID(registry.api("GET /subjects/t-value/versions/2")["guid"]).bytes
+    registry.api("DELETE /subjects/t-value/versions/1")
+    name = "__value_schema_id"
+    headers = [[], [(name, old[:5]), (name, guid)], [(name, guid)], [(name, None)], [("a", b""), (name, old[:5])]]
+    decoder = Decoder("t", registry)
+    assert decoder.schema.names == ["id", "note", *OWN]
+    assert rows(
+        decoder, raw(old, new[5:], None, new, old[5:], headers=headers), "id", "note", "_deleted", "_value"
+    ) == [
+        (1, None, False, None),
+        (2**40, "x", False, None),
+        (None, None, True, None),
+        (2**40, "x", False, None),
+        (1, None, False, None),
+    ]
+
+
+def test_a_bad_record_changes_no_other_row(registry: Registry) -> None:
+    good = registry.avro(V2, {"id": 1, "note": "ab"})
+    huge = good[:6] + b"\xfe\xff\xff\xff\xff\x7f"  # a length that the record cannot have
+    bad = [good[:-1], good + b"\0", good[:-1] + b"\xff", huge, frame(99, good[5:]), b'{"id": 1}', b"", good[:3]]
+    batch = raw(good, *(value for each in bad for value in (each, good)))
+    found = rows(Decoder("t", registry, on_error="keep", sample=batch), batch, "id", "note", "_value", "_error")
+    assert found[::2] == [(1, "ab", None, None)] * 9
+    assert [(*row[:3], bool(row[3])) for row in found[1::2]] == [(None, None, each, True) for each in bad]
+    with pytest.raises(InvalidRecordError, match="partition 7, offset 1:"):
+        Decoder("t", registry).decode(batch)
+
+
+def test_a_registry_that_does_not_answer_is_no_bad_record(registry: Registry) -> None:
+    registry.add(V1)
+    decoder = Decoder("t", registry, on_error="keep")
+    registry.is_down = True
+    for fails in (lambda: decoder.decode(raw(frame(9, b""))), lambda: Decoder("t", registry)):
+        with pytest.raises(RegistryUnavailableError):
+            fails()
+
+
+def test_no_value_changes_and_no_field_is_dropped(registry: Registry) -> None:
+    values = [registry.avro(record(id="long"), {"id": number}) for number in (1, 2**53 + 1)]
+    registry.add(record(id="double"))
+    decoder = Decoder("t", registry, on_error="keep")
+    batch = raw(*values, registry.avro(V1, {"id": 3}), registry.avro(V2, {"id": 4, "note": "x"}))
+    assert rows(decoder, batch, "id") == [(1,), (None,), (3,), (None,)]
+    extended = decoder.extended_for(batch)
+    assert rows(extended, batch, "id", "note")[2:] == [(3, None), (4, "x")]
+    assert extended.extended_for(batch) is extended
+    assert "note" not in decoder.schema.names
+
+
+def test_keys_are_decoded_if_they_have_a_subject(registry: Registry) -> None:
+    value, other = registry.avro(V1, {"id": 1}), registry.avro('"string"', "k", "other-key")
+    assert rows(Decoder("t", registry, sample=raw(value, keys=[other])), raw(value, keys=[other]), "_key") == [(other,)]
+    batch = raw(value, value, None, value, keys=[registry.avro('"string"', "k", "t-key"), None, other, b"\xab"])
+    found = rows(Decoder("t", registry, on_error="keep"), batch, "_key", "id", "_value", "_error")
+    assert [row[:3] for row in found] == [("k", 1, None), (None, 1, None), ("k", None, None), (None, None, value)]
+    assert "0xab" in found[3][3]
+
+
+def test_a_protobuf_message_is_followed_through_versions(registry: Registry) -> None:
+    head, fillers = 'syntax = "proto3"; message A { string a = 1; }', "".join(f"message F{n} {{}}" for n in range(70))
+    old = registry.add(head + "message B { int32 old = 1; }", kind="PROTOBUF")
+    new = registry.add(head + fillers + "message B { int64 new = 1; bool more = 2; }", kind="PROTOBUF")
+    first, far = frame(old, b"\2\2\x08\5"), frame(new, b"\2\x8e\1\x08\6")
+    decoder = Decoder("t", registry, on_error="keep", sample=raw(first))
+    assert decoder.schema.names == ["new", "more", *OWN]
+    batch = raw(far, frame(old, b"\x08\5"), first, frame(old, b""), frame(old, b"\0\x0a\1z"), frame(old, b"\2\x7e"))
+    assert [row[0] for row in rows(decoder, batch, "new")] == [6, None, 5, None, None, None]
+    assert rows(decoder.extended_for(batch), batch, "new", "a")[4] == (None, "z")
+
+
+def test_schemas_of_other_subjects_are_found_in_the_sample(registry: Registry) -> None:
+    batch = raw(registry.avro(V1, {"id": 1}, "Order"), registry.avro('"string"', "x", "Text"))
+    assert rows(Decoder("t", registry, sample=batch), batch, "id", "value") == [(1, None), (None, "x")]
+
+
+def test_bytes_stay_bytes_without_a_request_for_each(registry: Registry) -> None:
+    batch = raw(frame(registry.add(V1, "other"), b"\2"), b"\xff", b"text", b"[1]", None)
+    decoder = Decoder("t", registry, sample=batch)
+    registry.requests = 0
+    assert decoder.extended_for(batch) is decoder
+    assert (decoder.schema.names, decoder.decode(batch)["_value"], registry.requests) == (OWN, batch["_value"], 0)
+
+
+@pytest.mark.parametrize(
+    ("schema", "value"),
+    [
+        (None, b'{"number": 0, "name": "abcde"}'),
+        (pa.schema({"number": pa.int16(), "name": pa.string()}), b'{"number": 0, "name": "abcde"}'),
+        (json.loads(record(number="int", x="string").replace("x", "name")), b"\0\x0aabcde"),  # it begins like an id
+        (EnumValueDescriptorProto, EnumValueDescriptorProto(number=0, name="abcde").SerializeToString()),
+    ],
+    ids=["inferred", "arrow", "avro", "protobuf"],
+)
+def test_values_without_an_id(schema: Any, value: bytes) -> None:
+    decoder = Decoder("t", None, schema=schema, sample=raw(value))
+    assert rows(pickle.loads(pickle.dumps(decoder)), raw(value), "number", "name") == [(0, "abcde")]  # noqa: S301
+
+
+def test_inferred_columns_grow_and_none_is_lost() -> None:
+    decoder = Decoder("t", None, on_error="keep").extended_for(raw(b'{"a": 1}'))
+    assert decoder.extended_for(raw(b"{}", None)) is decoder
+    batch = raw(b'{"b": {"c": true}}', b"junk", b'{"a": 1.5}')
+    assert rows(decoder, batch, "_value") == [(each,) for each in batch["_value"].to_pylist()]
+    assert rows(decoder.extended_for(batch), batch, "a", "b") == [(None, {"c": True}), (None, None), (1.5, None)]
+
+
+def test_a_field_with_the_name_of_a_column_needs_another_prefix() -> None:
+    with pytest.raises(InvalidSchemaError, match="prefix"):
+        Decoder("t", None, sample=raw(b'{"_key": 1}'))
+    assert Decoder("t", None, prefix="k_", sample=raw(b'{"_key": 1}')).schema.names[:2] == ["_key", "k_partition"]

@@ -1,0 +1,139 @@
+"""Ranges, `latest`, `split`, files and the progress bar, on a topic in memory."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any, Self
+
+import pyarrow as pa
+import pytest
+from klamm.client import TopicPartition, errors
+from klamm.tables import scan
+from klamm.tables.connection import Connection
+from klamm.tables.files import save
+from klamm.tables.raw import from_lists
+
+pytestmark = pytest.mark.slow
+
+Log = list[tuple[bytes | None, bytes | None] | None]
+"""A key and a value at each offset, or None for a marker."""
+
+
+class Source:
+    """Returns three offsets of each partition in a poll."""
+
+    api_timeout_ms = 1000
+
+    def __init__(self, *logs: Log) -> None:
+        self.logs = {TopicPartition("t", number): log for number, log in enumerate(logs)}
+        self.id, self.polls, self.opened = "first", 0, 0
+
+    def __enter__(self) -> Self:
+        self.opened += 1
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.opened -= 1
+
+    def topic_id(self, _: str) -> str:
+        return self.id
+
+    def partitions_for_topic(self, _: str) -> set[int]:
+        return set(range(len(self.logs)))
+
+    def beginning_offsets(self, names: Any) -> dict[TopicPartition, int]:
+        return dict.fromkeys(names, 0)
+
+    def end_offsets(self, names: Any) -> dict[TopicPartition, int]:
+        return {name: len(self.logs[name]) for name in names}
+
+    def assign(self, names: Any) -> None:
+        self.positions, self.active = dict.fromkeys(names, 0), set(names)
+        self.seek, self.position = self.positions.__setitem__, self.positions.__getitem__
+        self.pause, self.resume = self.active.remove, lambda *_: None
+
+    def poll_batch(self, _: float) -> pa.RecordBatch | None:
+        self.polls += 1
+        rows = []
+        for name in sorted(self.active):
+            polled = list(enumerate(self.logs[name]))[self.positions[name] :][:3]
+            rows += [(name.partition, offset, 0, each[0], [], each[1]) for offset, each in polled if each]
+            self.positions[name] += len(polled)
+        return from_lists(list(zip(*rows, strict=True))) if rows else None
+
+
+@pytest.fixture
+def source(monkeypatch: pytest.MonkeyPatch) -> Source:
+    keyed: Log = [(b"%d" % (number % 5), b"v") for number in range(23)]
+    source = Source([*keyed, (b"1", None), None], [], [(None, b"v"), (None, b"v"), (b"", None), (b"", b"v")])
+    monkeypatch.setattr(Connection, "source", lambda _: source)
+    return source
+
+
+def places(*scans: Any) -> list[tuple[int, int]]:
+    return sorted((row["_partition"], row["_offset"]) for each in scans for row in pa.table(each).to_pylist())
+
+
+def test_a_scan_is_fixed_and_reads_as_its_reader_asks(source: Source) -> None:
+    whole = scan("t", raw=True)
+    source.logs[TopicPartition("t", 0)].append((b"late", b"v"))
+    assert places(whole) == places(whole) == [*((0, offset) for offset in range(24)), *((2, n) for n in range(4))]
+    source.polls, reader = 0, whole.reader()
+    assert (source.polls, len(next(reader)), source.polls) == (0, 6, 1)
+    del reader
+    assert source.opened == 0
+    assert places(scan("t", offset="2:4", partitions=[2])) == [(2, 2), (2, 3)]
+    assert places(scan("t", offset="end"), scan("t", partitions=[])) == []
+    source.id = "second"
+    with pytest.raises(errors.OffsetOutOfRangeError):
+        whole.reader().read_all()
+
+
+def test_latest_is_the_last_record_of_each_key_in_the_range(source: Source) -> None:
+    assert places(scan("t", latest=True)) == [(0, 18), (0, 19), (0, 20), (0, 22), (2, 0), (2, 1), (2, 3)]
+    assert places(scan("t", latest=True, offset=":7", partitions=[0])) == [(0, offset) for offset in range(2, 7)]
+
+
+@pytest.mark.parametrize("latest", [False, True])
+@pytest.mark.parametrize("n", [4, 40])
+def test_the_parts_of_a_split_are_even_and_have_each_row_once(source: Source, latest: bool, n: int) -> None:
+    parts = (whole := scan("t", latest=latest)).split(n)
+    lengths = [sum(end - start for start, end in part.ranges.values()) for part in parts]
+    assert (len(parts), max(lengths) - min(lengths)) == (n, 1)
+    assert places(*parts) == places(whole) == places(*parts[0].split(2), *parts[1:])
+
+
+def test_the_sample_has_both_ends_and_looks_behind_markers(source: Source) -> None:
+    source.logs = {TopicPartition("t", 0): [*[None] * 5, (None, b'{"a": 1}'), *[None] * 20, (None, b'{"b": 1}'), None]}
+    assert scan("t", sample_size=2).schema.names[:2] == ["a", "b"]
+
+
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_only_a_terminal_gets_a_bar(source: Source, monkeypatch: pytest.MonkeyPatch, is_terminal: bool) -> None:
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr(sys, "stderr", screen := type("Screen", (io.StringIO,), {"isatty": lambda _: is_terminal})())
+    places(scan("t", progress=False))
+    assert screen.getvalue() == ""
+    places(scan("t"))
+    assert "%" in screen.getvalue() if is_terminal else screen.getvalue() == ""
+
+
+def test_csv_has_nested_values_as_json_and_loses_no_byte(tmp_path: Path) -> None:
+    of = pa.list_(pa.struct({"at": pa.timestamp("ns", "UTC"), "map": pa.map_(pa.int32(), pa.binary())}))
+    table = pa.table(
+        {"key": ["ü\\".encode() + b"\xff", None], "in": pa.array([[{"at": 1, "map": [(1, b"a")]}], []], of)}
+    )
+    assert save(table.to_reader(), tmp_path / "t.csv", 1) == 1
+    ((key, nested),) = list(csv.reader((tmp_path / "t.csv").read_text().splitlines()))[1:]
+    assert (key, json.loads(nested)) == (r"ü\x5c\xff", [{"at": "1970-01-01 00:00:00.000000001Z", "map": {"1": "a"}}])
+
+
+def test_the_command_needs_no_pyarrow_and_the_package_names_its_extra() -> None:
+    program = "import sys; sys.modules['pyarrow'] = None; import klamm.cli.consume; import klamm.tables"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert "klamm[tables]" in done.stderr.splitlines()[-1]
