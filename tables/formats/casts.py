@@ -26,6 +26,8 @@ def family(kind: pa.DataType) -> str:
     name = re.sub(r"^large_|^fixed_size_|_view$|\d*([\[(].*)?$", "", str(kind))
     if name in ("int", "uint", "halffloat", "float", "double", "decimal"):
         return "number"
+    if pa.types.is_interval(kind):
+        return "duration"
     return "local timestamp" if name == "timestamp" and not kind.tz else name
 
 
@@ -33,6 +35,12 @@ def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:
     """For scalars. :raises InvalidRecordError: a value would change. The message names the column by `path`."""
     if values.type == kind:
         return values
+    if pa.types.is_interval(values.type) and pa.types.is_duration(kind):  # DuckDB has no other type for durations
+        spans = values.to_pylist()
+        is_exact = not any(each and (each.months or each.nanoseconds % 1000) for each in spans)
+        require(is_exact, f"{path} has an interval with months or nanoseconds")
+        micros = [each and each.days * 86_400_000_000 + each.nanoseconds // 1000 for each in spans]
+        values = cast(pa.array(micros, pa.decimal128(38)), pa.int64(), path).view(pa.duration("us"))
     is_decimal_text = pa.types.is_decimal(values.type) and kind == pa.string()
     require(is_decimal_text or family(values.type) == family(kind), f"{path} must be {kind}, not {values.type}")
     try:

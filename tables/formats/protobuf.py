@@ -12,6 +12,7 @@ import base64
 import json
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
@@ -33,8 +34,9 @@ except ImportError:
     ptars = None
 
 _ERRORS: Final = (ProtobufError, pa.ArrowException, ValueError, RecursionError)
-_FIELDS_MAX: Final = 20_000  # of all structs together: a few messages that use each other can expand to millions
-_DEPTH_MAX: Final = 20  # of messages, each of which can take three of the 64 levels that Arrow's C interface allows
+_FIELDS_MAX: Final = 5_000  # of all structs together: a few messages that use each other can expand to millions
+# Messages below the first depth that keeps to that limit are JSON text. Each can take three of Arrow's 64 levels.
+_DEPTHS: Final = (20, 3, 2, 1)
 _PTARS_NUMBER_MAX: Final = 100_000  # it keeps an array with an item for each number up to the highest
 _TIMES: Final = {  # the type, and the least and greatest seconds
     "google.protobuf.Timestamp": (pa.timestamp("us", "UTC"), -62_135_596_800, 253_402_300_799),
@@ -64,13 +66,16 @@ def columns(schema: Schema, message: Sequence[int] = (0,)) -> Columns:
     loaded = load(schema, for_records=True)
     if (name := message_names(loaded).get(tuple(message))) is None:
         raise InvalidSchemaError(f"the schema has no message with the indexes {list(message)}")
-    return _Columns(loaded.pool.FindMessageTypeByName(name), [*loaded.imports.values(), loaded.file])
+    for depth in _DEPTHS:
+        with suppress(OverflowError):
+            return _Columns(loaded.pool.FindMessageTypeByName(name), [*loaded.imports.values(), loaded.file], depth)
+    raise InvalidSchemaError(f"{name} has more than {_FIELDS_MAX} fields")
 
 
 class _Columns:
-    def __init__(self, descriptor: Any, files: list[FileDescriptorProto]) -> None:
+    def __init__(self, descriptor: Any, files: list[FileDescriptorProto], depth: int) -> None:
         self._name, self._codec = descriptor.name, MessageCodec(descriptor.file.pool, descriptor.full_name)
-        builder = _Builder()
+        builder = _Builder(depth)
         self._root = builder.struct(descriptor, descriptor.name, ())
         self.type = self._root.type
         file = builder.file
@@ -145,9 +150,9 @@ def _as_dict(message: Any) -> dict[str, Any]:
 class _Builder:
     """Makes the conversions for a message, and its plain schema. `outer` has the messages around the current one."""
 
-    def __init__(self) -> None:
+    def __init__(self, depth: int) -> None:
         self.file = FileDescriptorProto(name="(plain)", package="klamm_plain")
-        self._field_count = 0
+        self._depth, self._field_count = depth, 0
 
     def struct(self, message: Any, path: str, outer: tuple[Any, ...]) -> _Conversion:
         plain = self.file.message_type.add(name=f"M{len(self.file.message_type)}")
@@ -155,7 +160,7 @@ class _Builder:
         fields = {each.full_name if each.is_extension else each.name: each for each in (*message.fields, *extensions)}
         self._field_count += len(fields)
         if self._field_count > _FIELDS_MAX:
-            raise InvalidSchemaError(f"{path.partition('.')[0]} would have more than {_FIELDS_MAX} nested columns")
+            raise OverflowError
         oneofs = [oneof for oneof in message.oneofs if len(oneof.fields) > 1]
         for index in range(len(oneofs)):
             plain.oneof_decl.add(name=f"o{index}")
@@ -179,7 +184,8 @@ class _Builder:
             alias = re.sub("^sfixed|^sint", "int", scalar_name(field.type))
             scalar = pa.type_for_alias(alias.replace("fixed", "uint").replace("bytes", "binary"))
             return _Conversion(scalar, scalar, lambda plain: plain, lambda values: cast(values, scalar, path))
-        if not is_map(field) and (message in outer or len(outer) >= _DEPTH_MAX or message.full_name in _JSON):
+        is_too_deep = len(outer) >= self._depth and message.file.package != "google.protobuf"
+        if not is_map(field) and (message in outer or is_too_deep or message.full_name in _JSON):
             if field.type == Field.TYPE_GROUP:
                 raise InvalidSchemaError(f"{path} would be JSON text, which is not supported for a group")
             plain.type_name = f".{message.full_name}"
@@ -394,7 +400,7 @@ def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
         if pa.types.is_dictionary(kind):
             return single(kind.value_type, column)
         if pa.types.is_struct(kind):
-            return define(f"{column.title().replace('_', '')}_{len(messages)}", kind.fields)
+            return define(f"{column.title()}_{len(messages)}", kind.fields)
         if hasattr(kind, "value_field") or pa.types.is_map(kind):
             return define(f"KlammList{len(messages)}", [pa.field(column, kind, nullable=False)])
         if pa.types.is_decimal(kind) and kind.scale >= 0:

@@ -334,12 +334,28 @@ def test_a_frame_comes_back_with_its_nulls():
         pa.int8(),
         pa.struct({"a b": "int8"}),
         pa.struct({"a": pa.map_(pa.float64(), pa.int8())}),
-        pa.struct({"a": pa.month_day_nano_interval()}),
+        pa.struct({"a": pa.dense_union([pa.field("b", "int8")])}),
     ],
 )
 def test_a_type_that_protobuf_cannot_hold_gets_no_schema(kind):
     with pytest.raises(InvalidSchemaError):
         protobuf.schema_for(kind, "Order")
+
+
+def test_an_interval_of_duckdb_is_a_duration_unless_it_has_months():
+    frame = pa.array([{"a": (0, 1, -1000)}, {"a": (1, 0, 0)}], pa.struct({"a": pa.month_day_nano_interval()}))
+    columns = protobuf.columns(protobuf.schema_for(frame.type, "Order"))
+    assert decoded(columns, columns.encode(frame[:1])).to_pylist() == [{"a": timedelta(days=1, microseconds=-1)}]
+    with pytest.raises(InvalidRecordError):
+        columns.encode(frame)
+
+
+def test_messages_that_would_expand_to_too_many_columns_become_json_text_deeper_down(monkeypatch):
+    monkeypatch.setattr(protobuf, "_FIELDS_MAX", 100)
+    levels = "".join(f"message L{at} {{ L{at + 1} a = 1; L{at + 1} b = 2; }}" for at in range(30))
+    columns = protobuf.columns(schema_of(f"message M {{ L0 a = 1; }} {levels} message L30 {{}}"))
+    row = {"a": {"a": {"a": '{"b":{}}', "b": None}, "b": None}}
+    assert decoded(columns, columns.encode(pa.array([row]))).to_pylist() == [row]
 
 
 def test_a_generated_class_gives_its_schema_and_indexes():
