@@ -24,6 +24,7 @@ from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, show
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from . import ALIASES
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts, varint
+from .casts import cast, unpacked
 
 _DEPTH_MAX: Final = 50  # Arrow passes at most 64 levels to other libraries
 _COLUMNS_MAX: Final = 100_000  # named types that use each other can make a short schema very large
@@ -227,10 +228,8 @@ def _encode_scalars(column: _Column, values: pa.Array) -> list[bytes]:
     schema, kind = column.schema, column.kind
     if notation(schema) in ("decimal", "uuid"):
         raw = [raw_of(json_of(each, schema), schema) for each in values.to_pylist()]
-    elif kind == "string" and values.type == pa.uuid():
-        raw = [str(each).encode() for each in values.to_pylist()]
     else:
-        values = _validated(_cast(values, column.type))
+        values = _validated(cast(unpacked(values, column.type), column.type, column.path))
         if kind == "json":
             return [AvroCodec(schema).encode(json.loads(each)) for each in values.to_pylist()]
         if kind == "enum":
@@ -318,24 +317,6 @@ def _plain(values: pa.Array) -> pa.Array:
         return values
     is_view = values.type.value_type == pa.string_view()
     return (values.dictionary.cast(pa.string()) if is_view else values.dictionary).take(values.indices)
-
-
-def _family(arrow_type: pa.DataType) -> object:
-    if pa.types.is_integer(arrow_type) or pa.types.is_floating(arrow_type) or pa.types.is_decimal(arrow_type):
-        return "number"
-    if pa.types.is_timestamp(arrow_type) or pa.types.is_time(arrow_type):
-        return "time" if pa.types.is_time(arrow_type) else "UTC" if arrow_type.tz else "local"
-    return pa.binary().id if pa.types.is_fixed_size_binary(arrow_type) else _WIDER.get(arrow_type, arrow_type).id
-
-
-def _cast(values: pa.Array, wanted: pa.DataType) -> pa.Array:
-    """Arrow would also cast a number to a text or a local time to UTC, and round floats. :raises ValueError"""
-    cast = values.cast(wanted)
-    is_rounded = pa.types.is_floating(wanted) and values.type not in (wanted, pa.float16())
-    is_rounded = is_rounded and pc.or_(pc.equal(cast.cast(values.type), values), pc.is_nan(cast)).false_count
-    if is_rounded or _family(values.type) != _family(wanted):
-        raise ValueError
-    return cast
 
 
 def _avro_type(arrow_type: pa.DataType, path: str) -> Any:
