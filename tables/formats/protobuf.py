@@ -1,8 +1,8 @@
 """Protobuf messages as Arrow structs, and back. `formats.Format` describes `columns` and `schema_for`.
 
 ptars is fast, but skips unknown fields and changes some values (findings/ptars-changes-values.sh). So it sees neither
-the user's schema nor unchecked bytes. Google's parser checks a whole batch in one call and writes it again. ptars reads
-that with a *plain* schema: the same wire format, but only scalars, lists and structs. Arrow's functions make enums,
+the user's schema nor unchecked bytes. Google's parser checks many records at once and writes them again. ptars reads
+them with a *plain* schema: the same wire format, but only scalars, lists and structs. Arrow's functions make enums,
 maps and times of those. For groups, and where ptars is not installed, Google's parser also does its work.
 """
 
@@ -37,6 +37,7 @@ _ERRORS: Final = (ProtobufError, pa.ArrowException, ValueError, RecursionError)
 _FIELDS_MAX: Final = 5_000  # of all structs together: a few messages that use each other can expand to millions
 # Messages below the first depth that keeps to that limit are JSON text. Each can take three of Arrow's 64 levels.
 _DEPTHS: Final = (20, 3, 2, 1)
+_CHUNK: Final = 500  # records that Google's parser takes at once, so that they stay in the processor's cache
 _PTARS_NUMBER_MAX: Final = 100_000  # it keeps an array with an item for each number up to the highest
 _TIMES: Final = {  # the type, and the least and greatest seconds
     "google.protobuf.Timestamp": (pa.timestamp("us", "UTC"), -62_135_596_800, 253_402_300_799),
@@ -96,11 +97,11 @@ class _Columns:
 
     def decode(self, data: pa.BinaryArray) -> pa.Array:
         try:
-            checked = self._check(self._plain["Frames"](rows=data.to_pylist()).SerializeToString())
+            checked = [self._check(data[at : at + _CHUNK]) for at in range(0, len(data), _CHUNK)]
             if self._ptars:
                 handler = self._ptars.get_for_message(self._plain["Batch"].DESCRIPTOR)
-                return self._root.decode(handler.list_to_record_batch([checked]).column(0).values)
-            rows = self._plain["Batch"].FromString(checked).rows
+                return self._root.decode(handler.list_to_record_batch(checked).column(0).values)
+            rows = self._plain["Batch"].FromString(b"".join(checked)).rows
             return self._root.decode(pa.array(map(_as_dict, rows), self._root.plain))
         except InvalidRecordError:
             raise
@@ -109,8 +110,9 @@ class _Columns:
                 self._codec.decode(data[0].as_py())  # its error names the field
             raise InvalidRecordError(f"the record is not a valid {self._name}") from None
 
-    def _check(self, framed: bytes) -> bytes:
-        """Returns the batch with each field once, and one member of each oneof, however its writers encoded them."""
+    def _check(self, data: pa.BinaryArray) -> bytes:
+        """Returns a `Batch` with each field once, and one member of each oneof, however its writers encoded them."""
+        framed = self._plain["Frames"](rows=data.to_pylist()).SerializeToString()
         batch = self._checked.FromString(framed)
         batch.DiscardUnknownFields()
         checked: bytes = batch.SerializeToString()

@@ -244,6 +244,12 @@ def test_unknown_fields_and_invalid_values_are_errors_that_name_the_field(record
             decoded(columns, [record])
 
 
+def test_a_large_batch_keeps_its_order():
+    for columns in both(SMALL):
+        records = columns.encode(pa.array([{"id": number, "counts": [number]} for number in range(1200)]))
+        assert decoded(columns, records).field("counts").flatten().to_pylist() == list(range(1200))
+
+
 def test_fields_keep_their_order_and_have_their_numbers():
     assert [(each.name, each.metadata[NUMBER]) for each in protobuf.columns(SMALL).type][:2] == [
         ("id", b"2"),
