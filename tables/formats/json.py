@@ -21,7 +21,7 @@ from ...schemas.json_schema.document import Document
 from ...schemas.json_schema.graph import load
 from ...schemas.json_schema.records import JsonCodec
 from ...schemas.schema import InvalidRecordError, Schema, SchemaType
-from .json_types import DEPTH_MAX, LISTS, STRINGS, TEXT, Part, are_column_names, json_schema_of, root_part
+from .json_types import BAD_NAME, DEPTH_MAX, LISTS, STRINGS, TEXT, Part, are_column_names, json_schema_of, root_part
 
 _EXTRA: Final = "_extra"
 """The field for all properties that an open schema allows but does not name, as JSON text."""
@@ -52,7 +52,7 @@ def infer(values: pa.BinaryArray) -> pa.DataType | None:
     objects = []
     for data in (sample := values.drop_null().to_pylist()):
         with suppress(InvalidRecordError):
-            if isinstance(value := _parse(data, "$"), dict) and _quote(list(value)).isprintable():
+            if isinstance(value := _parse(data, "$"), dict) and not any(map(BAD_NAME.search, value)):
                 objects.append(value)
     found = _inferred("", objects, 0).type
     return found if pa.types.is_struct(found) and 2 * len(objects) >= len(sample) else None
@@ -298,7 +298,7 @@ def _texts(array: pa.Array, part: Part) -> pa.Array:
         if part.kind != "text" and (texts := _scalar_texts(array, part.type)) is not None:
             return texts
     wanted = "a string with JSON text" if part.kind == "text" else part.type
-    raise InvalidRecordError(f"{part.path} has a value of type {array.type} that cannot be written as {wanted}")
+    raise InvalidRecordError(f"{part.path} ({array.type}) has a value that JSON cannot hold as {wanted}")
 
 
 def _grouped(items: pa.Array, lists: pa.Array) -> pa.Array:

@@ -18,6 +18,7 @@ TEXT: Final = {b"klamm.json": b"text"}
 """The metadata of a string field that holds any value as JSON text."""
 DEPTH_MAX: Final = 20
 """Deeper values are JSON text."""
+BAD_NAME: Final = re.compile(r"[\0\ud800-\udfff]")  # Arrow's names are C strings in UTF-8
 LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
 _STRING: Final = pa.string()
 STRINGS: Final = (_STRING, pa.large_string(), pa.string_view())
@@ -100,9 +101,9 @@ def _part(nodes: tuple[Node, ...], path: str, outer: tuple[set[Node], ...], dept
 
 
 def are_column_names(names: dict[str, Any], *, is_nested: bool) -> bool:
-    """Arrow's C interface ends a name at a NUL, and DuckDB needs names in a struct that differ by more than case."""
+    """DuckDB needs the names in a struct to differ by more than case."""
     is_distinct = len({name.lower() for name in names if name}) == len(names)
-    return bool(names) and not any("\0" in name for name in names) and (is_distinct or not is_nested)
+    return bool(names) and not any(map(BAD_NAME.search, names)) and (is_distinct or not is_nested)
 
 
 def _scalar_type(case: Case) -> pa.DataType:
@@ -111,7 +112,7 @@ def _scalar_type(case: Case) -> pa.DataType:
         return _TIMES.get(form, pa.string())
     if case.type == "integer":
         is_unsigned = max(case.rules("minimum"), default=-1) >= 0 and min(case.rules("maximum"), default=0) > 10**19
-        return pa.uint64() if is_unsigned else pa.int64()
+        return pa.uint64() if is_unsigned or form == "uint64" else pa.int64()
     if case.type == "number":
         digits = re.fullmatch(r"decimal\(([1-9]|[12][0-9]|3[0-8]),([0-9]{1,2})\)", form)
         return pa.decimal128(int(digits[1]), int(digits[2])) if digits else pa.float64()

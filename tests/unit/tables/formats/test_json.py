@@ -44,6 +44,7 @@ def decode(codec: JsonColumns, *records: bytes) -> list[Any]:
         (INTEGER, "1.0", 1),
         (INTEGER, "9007199254740993.0", 2**53 + 1),
         (INTEGER | {"minimum": 0, "maximum": 2**64 - 1}, str(2**64 - 1), 2**64 - 1),
+        (INTEGER | {"format": "uint64"}, str(2**63), 2**63),
         (NUMBER, "123456789012345680000", 1.2345678901234568e20),
         (NUMBER, "-Infinity", float("-inf")),
         (MONEY, "1.500", Decimal("1.50")),
@@ -122,6 +123,12 @@ def test_inference() -> None:
         decode(columns_of_type(found), b'{"later":1}')
     for sample in ([], [b"{}"], [b"1"], [b'{"a":1}', b"text", b"\xff"]):
         assert infer(pa.array(sample, pa.binary())) is None
+
+
+@pytest.mark.parametrize("name", [b"\\u0000", b"\\ud800"])
+def test_a_name_that_arrow_cannot_hold_does_not_prevent_inference(name: bytes) -> None:
+    found = infer(pa.array([b'{"a":1}', b'{"%s":1}' % name, b'{"b":{"%s":1}}' % name]))
+    assert found == pa.struct({"a": pa.int64(), "b": pa.string()})
 
 
 def test_a_given_type_is_kept() -> None:
