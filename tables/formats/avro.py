@@ -10,6 +10,7 @@ import json
 import re
 import struct
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -26,8 +27,10 @@ from . import ALIASES
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts, varint
 from .casts import cast, unpacked
 
-_DEPTH_MAX: Final = 50  # Arrow passes at most 64 levels to other libraries
-_COLUMNS_MAX: Final = 100_000  # named types that use each other can make a short schema very large
+_DEPTHS: Final = (50, 12, 6, 2)
+"""Deeper levels are JSON text, as Arrow passes at most 64 to other libraries. Named types that use each other can make
+millions of columns of a short schema; it then gets the next smaller depth."""
+_COLUMNS_MAX: Final = 50_000
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
 _UNITS: Final = {"s": "seconds", "ms": "millis", "us": "micros", "ns": "nanos"}
 _PRIMITIVES: Final = {"int": pa.int32(), "long": pa.int64(), "boolean": pa.bool_(), "bytes": pa.binary()} | {
@@ -49,6 +52,7 @@ _WIDER: Final = (
     | dict.fromkeys((pa.large_binary(), pa.binary_view()), pa.binary())
     | {pa.uint32(): pa.int64(), pa.uint64(): pa.decimal128(20, 0), pa.float16(): pa.float32()}
     | {pa.date64(): pa.date32(), pa.time32("s"): pa.time32("ms"), pa.time64("ns"): pa.time64("us")}
+    | {pa.month_day_nano_interval(): pa.duration("us")}
 )
 _LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
 
@@ -56,7 +60,10 @@ _LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListVie
 def columns(schema: Schema, message: Sequence[int] = (0,)) -> _Column:
     """Avro has no `message`. :raises InvalidSchemaError: the schema cannot be used"""
     root = parse(schema).root
-    return _column(root, root.root_path, (), iter(range(1, _COLUMNS_MAX)))
+    for depth in _DEPTHS:
+        with suppress(InvalidSchemaError):
+            return _column(root, root.root_path, (), depth, iter(range(1, _COLUMNS_MAX)))
+    raise InvalidSchemaError(f"the schema has more than {_COLUMNS_MAX} fields")
 
 
 def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
@@ -86,7 +93,7 @@ class _Column(NamedTuple):
         return _array(self, node, pa.py_buffer(cursor.data))
 
     def encode(self, values: pa.Array) -> list[bytes]:
-        values = _plain(values)
+        values = unpacked(values, self.type)
         if values.null_count == len(values) and (self.kind == "null" or not len(values)):
             return [b""] * len(values)
         if values.null_count and self.kind != "union":
@@ -100,28 +107,29 @@ class _Column(NamedTuple):
             raise InvalidRecordError(f"{self.path} must be {wanted}, and this {values.type} is not") from None
 
 
-def _column(schema: Type, path: str, outer: tuple[Type, ...], budget: Iterator[int]) -> _Column:
+def _column(schema: Type, path: str, outer: tuple[Type, ...], depth: int, budget: Iterator[int]) -> _Column:
     if not next(budget, 0):
-        raise InvalidSchemaError(f"the schema has more than {_COLUMNS_MAX} fields once its named types are written out")
-    if schema.kind in ("record", "array", "map") and (schema in outer or len(outer) >= _DEPTH_MAX):
+        raise InvalidSchemaError
+    if schema.kind in ("record", "array", "map") and (schema in outer or depth <= 0):
         return _Column(schema, path, "json", pa.string())  # an Arrow type cannot contain itself
-    made, outer = partial(_Column, schema, path, schema.kind), (*outer, schema)
+    made = partial(_Column, schema, path, schema.kind)
+    inner = partial(_column, outer=(*outer, schema), depth=depth - (2 if schema.kind == "map" else 1), budget=budget)
     match schema.kind:
         case "record":
-            children = [_column(each.type, f"{path}.{name}", outer, budget) for name, each in schema.fields.items()]
+            children = [inner(each.type, f"{path}.{name}") for name, each in schema.fields.items()]
             pairs = zip(schema.fields.values(), children, strict=True)
             fields = [_field(each.name, child.type, each.aliases) for each, child in pairs]
             return made(pa.struct(fields) if fields else pa.bool_(), children)  # Parquet has no empty struct
         case "union":
-            children = [_column(each, path, outer, budget) for each in schema.members]
+            children = [inner(each, path) for each in schema.members]
             branches = {index: each for index, each in enumerate(children) if each.kind != "null"}
             fields = [_branch_field(each, schema) for each in branches.values()] or [pa.field("", pa.null())]
             return made(pa.struct(fields) if len(fields) > 1 else fields[0].type, children, list(branches))
         case "array":
-            item = _column(schema.members[0], f"{path}[]", outer, budget)
+            item = inner(schema.members[0], f"{path}[]")
             return made(pa.list_(item.type), [item])
         case "map":
-            entry = [_column(each, path + "{}", (*outer, schema), budget) for each in (Type("string"), *schema.members)]
+            entry = [inner(each, path + "{}") for each in (Type("string"), *schema.members)]
             return made(pa.map_(pa.string(), entry[1].type), entry)
     if notation(schema) == "decimal" and schema.properties["precision"] <= _DIGITS_MAX:
         return made(pa.decimal128(schema.properties["precision"], schema.properties.get("scale", 0)))
@@ -219,7 +227,7 @@ def _validated(values: pa.Array) -> pa.Array:
 def _check_keys(column: _Column, lists: pa.Array, keys: pa.Array) -> None:
     """Most readers would drop one of two values with the same key, and DuckDB would refuse the whole batch."""
     if column.kind == "map" and len(keys):
-        numbers = _plain(keys).dictionary_encode().indices
+        numbers = unpacked(keys, pa.string()).dictionary_encode().indices
         if len(pc.add(pc.multiply(pc.list_parent_indices(lists), len(keys)), numbers).unique()) < len(keys):
             raise InvalidRecordError(f"{column.path} has a key twice")
 
@@ -229,7 +237,7 @@ def _encode_scalars(column: _Column, values: pa.Array) -> list[bytes]:
     if notation(schema) in ("decimal", "uuid"):
         raw = [raw_of(json_of(each, schema), schema) for each in values.to_pylist()]
     else:
-        values = _validated(cast(unpacked(values, column.type), column.type, column.path))
+        values = _validated(cast(values, column.type, column.path))
         if kind == "json":
             return [AvroCodec(schema).encode(json.loads(each)) for each in values.to_pylist()]
         if kind == "enum":
@@ -290,8 +298,9 @@ def _encode_unions(column: _Column, values: pa.Array) -> list[bytes]:
 def _encode_branches(column: _Column, given: dict[int, pa.Array], count: int) -> list[bytes]:
     null = next((varint(index) for index, each in enumerate(column.children) if each.kind == "null"), b"")
     encoded = [null] * count
-    for index, values in given.items():
-        rows, tag = pc.indices_nonzero(_plain(values).is_valid()).cast(pa.int32()), varint(index)
+    for index, each in given.items():
+        values = unpacked(each, column.children[index].type)
+        rows, tag = pc.indices_nonzero(values.is_valid()).cast(pa.int32()), varint(index)
         if len(rows) < count:  # `take` and `filter` refuse the string_view that polars uses
             values = pa.ListViewArray.from_arrays(rows, pa.repeat(1, len(rows)), values).flatten()
         for row, item in zip(rows.to_pylist(), column.children[index].encode(values), strict=True):
@@ -310,13 +319,6 @@ def _fields(values: pa.Array) -> dict[str, pa.Array]:
     if not pa.types.is_struct(values.type) or len(set(values.type.names)) < values.type.num_fields:
         raise ValueError
     return dict(zip(values.type.names, values.flatten(), strict=True))
-
-
-def _plain(values: pa.Array) -> pa.Array:
-    if not pa.types.is_dictionary(values.type):
-        return values
-    is_view = values.type.value_type == pa.string_view()
-    return (values.dictionary.cast(pa.string()) if is_view else values.dictionary).take(values.indices)
 
 
 def _avro_type(arrow_type: pa.DataType, path: str) -> Any:

@@ -24,6 +24,7 @@ SHORT_TESTS: Final = (
     "tests/packaging/test_compiled_classes.py",
     "tests/unit/client",
     "tests/unit/proto",
+    "tests/unit/tables/formats/test_avro.py",
     "tests/unit/transport",
     "tests/unit/broker/kafka",
     "tests/unit/broker/log",

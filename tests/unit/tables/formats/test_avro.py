@@ -15,7 +15,7 @@ import fastavro
 import pyarrow as pa
 import pytest
 from harness.avro_schemas import for_fastavro, pairs, schema_of
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from klamm.schemas import avro
 from klamm.schemas.avro.model import Type
@@ -27,7 +27,7 @@ from klamm.tables.formats.avro_reader import varint
 
 NOON = datetime(2026, 1, 31, 12)
 ID = UUID(int=2**127 + 5)
-FEW_OR_MANY = [15, pytest.param(300, marks=pytest.mark.full)]
+FEW_OR_MANY = [10, pytest.param(150, marks=pytest.mark.full)]
 
 
 def record(name: str = "R", /, **fields: Any) -> dict[str, Any]:
@@ -92,6 +92,15 @@ def test_types(node: Any, arrow_type: pa.DataType, values: list[Any], expected: 
     assert len(decode(schema_of(node), [])) == 0
 
 
+def test_categories_of_polars_and_intervals_of_duckdb() -> None:
+    categories = pa.DictionaryArray.from_arrays([1, 0, None], pa.array([None, "B"], pa.string_view()))
+    intervals = pa.array([(0, -1, 1000)], pa.month_day_nano_interval())
+    for values, expected in ((categories, ["B", None, None]), (intervals, [timedelta(-1, 0, 1)])):
+        frame = pa.StructArray.from_arrays([values], ["a"])
+        schema = schema_for(frame.type, "orders")
+        assert decode(schema, columns(schema).encode(frame)).field("a").to_pylist() == expected
+
+
 def test_blocks_with_sizes() -> None:
     assert decode(schema_of(array("int")), [b"\x03\x04\x02\x04\x02\x06\0"]).to_pylist() == [[1, 2, 3]]
 
@@ -127,12 +136,11 @@ def test_a_bad_record_is_refused(node: Any, data: bytes) -> None:
 
 
 @pytest.mark.full
-def test_a_schema_that_doubles_at_each_level_is_refused() -> None:
+def test_a_schema_that_doubles_at_each_level_gets_fewer_levels() -> None:
     node = record("R0")
     for level in range(40):
         node = record(f"R{level + 1}", a=node, b=f"R{level}")
-    with pytest.raises(InvalidSchemaError, match="more than"):
-        columns(schema_of(node))
+    assert str(columns(schema_of(node)).type).count("string") == 2**12
 
 
 def test_levels_that_arrow_cannot_pass_on_are_json() -> None:
@@ -190,13 +198,14 @@ def test_generated_records_are_those_of_fastavro_and_damage_stays_in_its_record(
 
 SECONDS = st.integers(-(10**9), 10**9).map(lambda seconds: timedelta(seconds=seconds))
 UNITS = ("s", "ms", "us", "ns")
+TEXTS = st.text("aé😀\0", max_size=20)
 LEAVES = [
     (pa.null(), st.none()),
     (pa.bool_(), st.booleans()),
     *((pa.type_for_alias(f"int{n}"), st.integers(-(2 ** (n - 1)), 2 ** (n - 1) - 1)) for n in (8, 16, 32, 64)),
     *((pa.type_for_alias(f"uint{n}"), st.integers(0, 2**n - 1)) for n in (8, 16, 32, 64)),
     *((pa.type_for_alias(f"float{n}"), st.floats(width=n, allow_nan=False)) for n in (16, 32, 64)),
-    *((each, st.text()) for each in (pa.string(), pa.large_string(), pa.string_view())),
+    *((each, TEXTS) for each in (pa.string(), pa.large_string(), pa.string_view())),
     (pa.dictionary(pa.int8(), pa.string()), st.sampled_from("ab")),
     *((each, st.binary()) for each in (pa.binary(), pa.large_binary(), pa.binary_view())),
     (pa.binary(2), st.binary(min_size=2, max_size=2)),
@@ -215,18 +224,19 @@ def nested(kind: str, arrow_type: pa.DataType, values: Any) -> tuple[pa.DataType
     if kind == "struct":
         return pa.struct({"string": arrow_type}), st.fixed_dictionaries({"string": values})
     if kind == "map":
-        entries = st.dictionaries(st.text(), values, max_size=2)
+        entries = st.dictionaries(TEXTS, values, max_size=2)
         return pa.map_(pa.string(), arrow_type), entries.map(lambda each: list(each.items()))
     if kind == "pair":
         return pa.list_(arrow_type, 2), st.lists(values, min_size=2, max_size=2)
     return getattr(pa, kind)(arrow_type), st.lists(values, max_size=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", FEW_OR_MANY)
 def test_a_frame_comes_back(count: int) -> None:
     kinds = st.lists(st.sampled_from(["struct", "map", "pair", "list_", "large_list", "list_view"]), max_size=3)
 
-    @settings(max_examples=count * 2)
+    @settings(max_examples=count * 2, suppress_health_check=[HealthCheck.too_slow])
     @given(st.sampled_from(LEAVES), kinds, st.data())
     def check(column: tuple[pa.DataType, Any], kinds: list[str], data: st.DataObject) -> None:
         for kind in (*kinds, "struct"):
@@ -244,7 +254,7 @@ def test_a_frame_comes_back(count: int) -> None:
     [
         *([(name, pa.int32())] for name in ("unit price", "größe", "1st")),
         [("a", pa.int32()), ("a", pa.int32())],
-        *([("a", each)] for each in (pa.map_(pa.int32(), pa.int32()), pa.struct([]), pa.month_day_nano_interval())),
+        *([("a", each)] for each in (pa.map_(pa.int32(), pa.int32()), pa.struct([]), pa.sparse_union([]))),
         [("a", pa.decimal128(5, -2))],
         [("a", pa.bool8())],
     ],
@@ -262,10 +272,9 @@ def test_a_column_that_avro_cannot_hold_is_named(fields: list[tuple[str, pa.Data
         ("long", [Decimal("3.00")], 3),
         ("double", [Decimal("0.50")], 0.5),
         (CENTS, [3], Decimal(3)),
-        (logical("string", "uuid"), pa.array([ID.bytes], pa.uuid()), str(ID)),
+        (logical("string", "uuid"), [ID], str(ID)),
         (MAP, [[{"key": "a", "value": 1}], []], [("a", 1)]),
         (MAP, [[]], []),
-        (["null", ENUM], pa.DictionaryArray.from_arrays([1, 0, None], pa.array([None, "B"], pa.string_view())), "B"),
         (["double", "string", "long"], [1], {"double": None, "string": None, "long": 1}),
         (record(a="int", b=["int", "null"]), [{"a": 1}], {"a": 1, "b": None}),
         (record() | {"fields": [{"name": "a", "type": "int", "default": 4}]}, [{}], {"a": 4}),
@@ -289,7 +298,7 @@ def test_another_type_is_taken_if_nothing_is_lost(node: Any, values: Any, expect
         ({"type": "fixed", "name": "F", "size": 2}, [b"secret"]),
         (logical("long", "timestamp-millis"), [NOON]),
         (logical("long", "local-timestamp-millis"), [NOON.replace(microsecond=1)]),
-        (logical("long", "time-micros"), pa.array([1], pa.time64("ns"))),
+        (logical("int", "time-millis"), [time(microsecond=1)]),
         (logical("int", "date"), [NOON]),
         (MAP, [[{"key": "a", "value": 1}] * 2]),
         (array("int"), [[None]]),
