@@ -106,6 +106,7 @@ MODULES = (
     "broker/shares/state_updates",
     "broker/shares/state_writer",
     "broker/shares/stored_state",
+    "client/consume/batch_readers",
     "client/produce/accumulator",
     "client/produce/delivery_future",
     "client/produce/partition_queue",
@@ -118,9 +119,11 @@ MODULES = (
     "proto/kafka_types",
     "proto/records/batch",
     "proto/records/check",
+    "proto/records/cursor",
     "proto/records/key_hash",
     "proto/value",
     "tables/formats/avro_reader",
+    "tables/raw_reader",
 )
 BUILD_REQUIREMENTS = ("mypy~=2.5.0", "types-grpcio>=1.0", "types-protobuf>=7.35")
 """mypyc is a part of mypy. It checks types first, and needs those of gRPC and protobuf for that."""

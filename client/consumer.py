@@ -18,7 +18,7 @@ import math
 import os
 import time
 import weakref
-from collections.abc import Collection, Generator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import CancelledError, Future, wait
 from types import TracebackType
 from typing import Any, Final, Self, Unpack
@@ -29,6 +29,7 @@ from ..transport.shielding import shielded
 from .arguments import ConsumerArguments
 from .config import consumer_config
 from .confluent_serializers import refuse_async
+from .consume.batch_readers import RecordIterator
 from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
 from .consume.consumer_core import ConsumerCore, Polled, Taken
 from .consume.group.consumer_group import ConsumerGroup
@@ -59,7 +60,8 @@ class Consumer(ConsumerBase):
         refuse_async(self._config.key_deserializer, self._config.value_deserializer, "Consumer")
         self._waiter = Waiter()
         self._thread = loop_thread()
-        self._iterator: Generator[ConsumerRecord, None, None] | None = None
+        self._iterator: RecordIterator | None = None
+        self._runs: Iterator[Iterator[ConsumerRecord]] | None = None
         self._core: ConsumerCore = self._thread.run(make_core(self._config, self._waiter.wake))
         _open_consumers.add(self)
         # The event loop keeps a reference to the core. Without this finalizer, a forgotten consumer would keep its
@@ -214,27 +216,27 @@ class Consumer(ConsumerBase):
         finally:
             core.unsubscribe()
 
-    def __iter__(self) -> Self:
-        return self
+    def __iter__(self) -> Iterator[ConsumerRecord]:
+        if self._iterator is None:
+            self._iterator = RecordIterator(self._next_run)
+        return self._iterator
 
     def __next__(self) -> ConsumerRecord:
-        if self._iterator is None:
-            self._iterator = self._records()
-        elif self._core.ended:  # the consumer was closed inside a loop over it
-            self._iterator = None
-            raise StopIteration
-        try:
-            # next() would not be safe: Ctrl-C could strike after the call, when the position has moved, and lose the
-            # record.
-            for record in self._iterator:
-                return record
-        except BaseException:
-            self._iterator = None
-            raise
-        self._iterator = None
+        for record in self._iterator or self:  # not next(): see RecordIterator
+            return record
         raise StopIteration
 
-    def _records(self) -> Generator[ConsumerRecord, None, None]:
+    def _next_run(self) -> Iterator[ConsumerRecord] | None:
+        """Returns the next records of one partition, or None if the iteration ends. It can be continued after that."""
+        runs, self._runs = self._runs, None
+        if runs is not None and self._core.ended:  # the consumer was closed inside a loop over it
+            return None
+        runs = runs or self._poll_runs()
+        if (run := next(runs, None)) is not None:
+            self._runs = runs
+        return run
+
+    def _poll_runs(self) -> Iterator[Iterator[ConsumerRecord]]:
         core = self._of_core()
         timeout_ms = self._config.consumer_timeout_ms
         while True:
@@ -249,8 +251,8 @@ class Consumer(ConsumerBase):
             except BaseException:
                 core.take_back(taken)
                 raise
-            for records in held:
-                yield from records
+            yield from held
+            del polled, held  # so that `ConsumerCore._take` has the last reference
 
     def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
         """Returns the offset of the next record. :raises KafkaTimeoutError: it could not be determined in time"""

@@ -145,10 +145,9 @@ class KafkaSource:
 
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
         rows = self._messages(timeout_ms, 20_000)
-        times = [None if (at := row.timestamp()[1]) == -1 else at for row in rows]
-        places = [row.partition() for row in rows], [row.offset() for row in rows], times
+        places = [row.partition() for row in rows], [row.offset() for row in rows], [row.timestamp()[1] for row in rows]
         contents = [row.key() for row in rows], [row.headers() or () for row in rows], [row.value() for row in rows]
-        return from_lists((*places, *contents)) if rows else None
+        return from_lists(*places, *contents) if rows else None
 
     def poll(self, timeout_ms: float, max_records: int) -> dict[TopicPartition, list[ConsumerRecord]]:
         """Only for `offsets_of_range`, which counts records: they have nothing but their place."""

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 HEADERS: Final = pa.list_(pa.struct({"name": pa.string(), "value": pa.binary()}))
 RAW: Final = pa.schema(
@@ -21,6 +22,13 @@ RAW: Final = pa.schema(
 """A record without a timestamp has null, and one without headers has an empty list."""
 
 
-def from_lists(columns: Sequence[Sequence[Any]]) -> pa.RecordBatch:
-    """Converts one list of Python values for each column of `RAW`."""
-    return pa.record_batch([pa.array(*each) for each in zip(columns, RAW.types, strict=True)], schema=RAW)
+def from_lists(*columns: Sequence[Any]) -> pa.RecordBatch:
+    """Like `from_columns`, for lists of Python values."""
+    kinds = (pa.int32(), pa.int64(), pa.int64(), pa.binary(), HEADERS, pa.binary())
+    return from_columns(*map(pa.array, columns, kinds))
+
+
+def from_columns(partitions: pa.Array, offsets: pa.Array, times: pa.Array, *contents: pa.Array) -> pa.RecordBatch:
+    """Takes the columns in the order of `RAW`. `times` are Kafka's numbers, in which -1 means none."""
+    times = pc.if_else(pc.equal(times, -1), None, times).cast(RAW.types[2])
+    return pa.record_batch([partitions, offsets, times, *contents], schema=RAW)

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
+from functools import partial
+from itertools import chain
+from operator import attrgetter
 from typing import Any, Final, cast
 
 import pyarrow as pa
@@ -11,12 +14,16 @@ import pyarrow.compute as pc
 
 from ..client import Admin, ConfigResource, ConfigResourceType, Consumer, ConsumerRebalanceListener
 from ..client.arguments import CommonArguments
+from ..client.consume.collector import without_collector
+from ..client.consume.consumer_core import Polled
 from ..client.structs import Partition
+from ..proto.build_info import IS_COMPILED
 from ..proto.errors import KafkaConfigurationError, KafkaTimeoutError, OffsetOutOfRangeError
 from ..proto.identifiers import TopicPartition
 from .raw import HEADERS as HEADERS
 from .raw import RAW as RAW
 from .raw import from_lists
+from .raw_reader import RawReader
 
 _POLL_MS: Final = 50
 """Short, because a poll that only skips markers returns nothing, and so waits for all of its time."""
@@ -63,9 +70,20 @@ class Source(Consumer):
 
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
         """Returns the next records with the schema `RAW`, those of each partition in order, or None if none came."""
-        rows = [record for records in self.poll(timeout_ms).values() for record in records]
-        fields = (1, 3, 4, 6, 8, 7)
-        return from_lists([[row[field] for row in rows] for field in fields]) if rows else None
+        if not IS_COMPILED:
+            return without_collector(partial(_from_records, self.poll(timeout_ms)))
+        core = self._of_core()
+        readers: list[RawReader] = []
+
+        def new_reader() -> RawReader:
+            readers[:] = [RawReader()]  # a poll returns after the first reader that finds records
+            return readers[0]
+
+        usual, core.new_reader = core.new_reader, new_reader
+        try:
+            return readers[0].record_batch() if self.poll(timeout_ms) else None
+        finally:
+            core.new_reader = usual
 
     def topic_id(self, topic: str) -> str:
         """Returns the current id of a topic as a UUID. :raises KafkaError: it does not exist"""
@@ -77,6 +95,12 @@ class Source(Consumer):
         with Admin(**self._admin_arguments) as admin:
             (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
         return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in entries)
+
+
+def _from_records(polled: Polled) -> pa.RecordBatch | None:
+    rows = list(chain.from_iterable(polled.values()))
+    names = ("partition", "offset", "timestamp", "key", "headers", "value")
+    return from_lists(*(list(map(attrgetter(name), rows)) for name in names)) if rows else None
 
 
 def read_ranges(source: Source, ranges: Mapping[TopicPartition, tuple[int, int]]) -> Iterator[pa.RecordBatch]:

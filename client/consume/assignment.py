@@ -51,6 +51,7 @@ class Assignment:
             for topic_partition in partitions:
                 position = self.positions.pop(topic_partition, None)
                 if position is not None:
+                    position.moves += 1  # ends an iteration over its records
                     self._first_generation = max(self._first_generation, position.generation + 1)
                     self.dropped_uncommitted |= position.is_uncommitted
             self.order = [topic_partition for topic_partition in self.order if topic_partition in self.positions]

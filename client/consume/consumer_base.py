@@ -17,11 +17,12 @@ from ..structs import (
     OffsetAndTimestamp,
     Partition,
 )
+from .batch_readers import one_by_one
 from .consumer_core import ConsumerCore, Polled
 from .group.consumer_group import ConsumerGroup
 from .group.offset_messages import offsets_given
 from .group.transactional_reads import MemberMetadata, TransactionalReads
-from .positions import EARLIEST, LATEST, PartitionPosition
+from .positions import EARLIEST, LATEST
 
 
 class ConsumerBase:
@@ -203,36 +204,11 @@ def hold(core: ConsumerCore, polled: Polled) -> list[Generator[ConsumerRecord, N
         position = core.positions.get(topic_partition)
         if position is not None:
             end = (position.position, position.position_epoch)
-            held.append(one_by_one(core, position, records, position.moves, end))
+            held.append(one_by_one(position, records, position.moves, end))
             position.position = records[0].offset
             position.position_epoch = None
             position.is_held = True
     return held
-
-
-def one_by_one(
-    core: ConsumerCore,
-    position: PartitionPosition,
-    records: list[ConsumerRecord],
-    moves: int,
-    end: tuple[int | None, int | None],
-) -> Generator[ConsumerRecord, None, None]:
-    """Returns the records one by one, and keeps `position` up to date. `end` is its offset and leader epoch after the
-    last one.
-
-    A seek or a new assignment drops the remaining records. So does a pause; since the position stays at the next
-    record, the remaining ones are fetched again after `resume`.
-    """
-    for record in records:
-        if position.moves != moves or core.positions.get(position.topic_partition) is not position or position.paused:
-            return
-        position.position = record.offset + 1
-        position.position_epoch = record.leader_epoch
-        yield record
-    if position.moves == moves:
-        position.position, position.position_epoch = end
-        position.is_held = False
-        position.follow_reset()
 
 
 def known(offsets: Mapping[TopicPartition, OffsetAndTimestamp | None]) -> dict[TopicPartition, int]:

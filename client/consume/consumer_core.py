@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
-from typing import Any, Final, NamedTuple, Self
+from typing import Final, NamedTuple, Self
 
+from ...proto.build_info import IS_COMPILED
 from ...proto.errors import (
     ErrorCode,
     IllegalStateError,
@@ -18,8 +19,6 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import TopicPartition
-from ...proto.records import codec as record_codec
-from ...proto.records.batch import RecordBatchHeader
 from ...transport.cancellation import end_tasks
 from ..config import ConsumerConfig
 from ..confluent_serializers import context_calls
@@ -28,6 +27,7 @@ from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.loop_thread import FORK_ADVICE
 from ..structs import ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, Partition
 from .assignment import Assignment
+from .batch_readers import CodecReader, CursorReader
 from .collector import without_collector
 from .fetcher import Fetcher
 from .group.consumer_group import ConsumerGroup
@@ -41,18 +41,6 @@ Polled = dict[TopicPartition, list[ConsumerRecord]]
 
 _MISSING_WARNING_DELAY_MS: Final = 1000
 """Programs often start together, so a topic may be created a moment after its consumer."""
-
-
-class _CodecReader(BatchReader):
-    def crc_is_right(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bool:
-        return record_codec.crc_is_right(buffer, position, header)
-
-    def records(self, data: bytes) -> Iterator[Any]:
-        return record_codec.read_batch(data)
-
-    @property
-    def errors(self) -> tuple[type[Exception], ...]:
-        return record_codec.decode_errors()
 
 
 class Place(NamedTuple):
@@ -87,7 +75,8 @@ class ConsumerCore:
         self.woken = False  # True after a call of wakeup()
         self.subscribed: set[str] = set()
         self.pattern: re.Pattern[str] | None = None
-        self._reader = _CodecReader()
+        self.new_reader: Callable[[], BatchReader] = CursorReader if IS_COMPILED else CodecReader
+        self._last_polled: Polled = {}
         self._deserializes = config.key_deserializer is not None or config.value_deserializer is not None
         self._context_calls = context_calls(config.key_deserializer, config.value_deserializer)
         self.awaits_deserializers = self._context_calls is not None and self._context_calls.is_async
@@ -257,7 +246,7 @@ class ConsumerCore:
     def _take(self, records_max: int, taken: Taken) -> Polled:
         polled: Polled = {}
         taken.clear()
-        remaining = records_max
+        remaining, reader = records_max, self.new_reader()
         room = False  # True if data was used up, so that more can be fetched
         with self.lock:
             for topic_partition in list(self.assignment.order):
@@ -271,7 +260,7 @@ class ConsumerCore:
                     continue
                 before = taken[topic_partition] = Place.of(position)
                 try:
-                    found = position.take(remaining, self._reader, check_crc=self.config.check_crcs)
+                    found = position.take(remaining, reader, check_crc=self.config.check_crcs)
                 except KafkaError as error:
                     if position.awaits_committed and self.group is not None:
                         # Look up the committed offset again. The last attempt failed, and its error is raised now.
@@ -288,10 +277,13 @@ class ConsumerCore:
                 # A partition that was read goes to the end of the line.
                 self.assignment.order.remove(topic_partition)
                 self.assignment.order.append(topic_partition)
-                if remaining <= 0:
+                if remaining <= 0 or reader.is_full:
                     break
         if room:
             self.fetcher.wake()
+        # Freeing the previous records only now makes up for the new ones in the garbage collector's count. Otherwise it
+        # would run after every poll.
+        self._last_polled = polled
         return polled
 
     def forget_after_fork(self) -> None:
@@ -517,6 +509,9 @@ class ConsumerCore:
 
     async def close(self) -> None:
         self.closed = self.ended = True
+        self._last_polled = {}
+        for position in list(self.positions.values()):
+            position.moves += 1  # ends an iteration over its records
         if self.reads is not None:
             self.reads.closed = True
         await end_tasks(self._looking)

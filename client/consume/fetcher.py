@@ -234,12 +234,12 @@ class Fetcher:
                 self._truncated(position, response)
                 return
             position.end_offset = response.last_stable_offset if self.isolation_level else response.high_watermark
-            if response.records:
+            if records := response.records:  # each access makes a copy
                 self._turn += 1
                 position.turn = self._turn
                 try:
                     aborted = [(entry.first_offset, entry.producer_id) for entry in response.aborted_transactions]
-                    position.add(response.records, aborted)
+                    position.add(records, aborted)
                 except KafkaError as error:
                     position.error = error
             elif self._config.fetch_max_wait_ms < _EMPTY_WAIT_MS or not self._config.fetch_min_bytes:

@@ -11,14 +11,14 @@ read_committed those of aborted transactions.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple, Protocol
 from uuid import UUID
 
 from ...proto.errors import CorruptRecordError, KafkaError
 from ...proto.identifiers import TopicPartition
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import LOG_APPEND_TIME_FLAG, RecordBatchHeader, batches
+from ...proto.records.batch import RecordBatchHeader, batches
 from ..structs import ConsumerRecord
 
 EARLIEST: Final = -2
@@ -26,22 +26,30 @@ LATEST: Final = -1
 _CHUNKS_MAX: Final = 2
 """One chunk to read, and the next one."""
 
-_new_record: Final = tuple.__new__
+
+class OpenBatch(NamedTuple):
+    """The batch that is being read. `records` is what the reader's `open` has returned."""
+
+    topic_partition: TopicPartition
+    header: RecordBatchHeader
+    leader_epoch: int | None
+    records: Any
 
 
-class BatchReader:
+class BatchReader(Protocol):
     """Reads batches. The codec is external code, so it is not part of this module."""
 
-    def crc_is_right(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bool:
-        raise NotImplementedError
+    errors: tuple[type[Exception], ...]
+    """What `open` and `read` can raise if the data does not match its header."""
+    is_full: bool
+    """True if it should get no further batch."""
 
-    def records(self, data: bytes) -> Iterator[Any]:
-        raise NotImplementedError
+    def crc_is_right(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bool: ...
 
-    @property
-    def errors(self) -> tuple[type[Exception], ...]:
-        """The exceptions that iterating over `records` can raise if the data does not match its header."""
-        raise NotImplementedError
+    def open(self, buffer: bytes, position: int, header: RecordBatchHeader) -> Any: ...
+
+    def read(self, batch: OpenBatch, first: int, found: list[Any], records_max: int) -> bool:
+        """Adds records from offset `first` on, until `found` has `records_max`. Returns True if the batch has ended."""
 
 
 class Checkpoint(NamedTuple):
@@ -95,8 +103,7 @@ class PartitionPosition:
         self.error: KafkaError | None = None  # raised by poll() after all records before it were returned
         self.end_offset: int | None = None  # as of the last fetch: the high watermark, or the last stable offset
         self._chunks: deque[Chunk] = deque()
-        self._records: Iterator[Any] | None = None  # the records of the current batch
-        self._header: RecordBatchHeader | None = None
+        self._batch: OpenBatch | None = None
 
     @property
     def buffered_bytes(self) -> int:
@@ -145,8 +152,7 @@ class PartitionPosition:
         self.retry_at_ms = 0
         self.error = None
         self._chunks = nothing
-        self._records = None
-        self._header = None
+        self._batch = None
 
     def go_back(self) -> None:
         """Fetches records again that were taken but not returned, because the user stopped iterating."""
@@ -241,16 +247,21 @@ class PartitionPosition:
             continue, it is raised again until a seek
         """
         found: list[ConsumerRecord] = []
-        while len(found) < records_max:
-            if self._records is None and not self._next_batch(reader, check_crc=check_crc):
+        while len(found) < records_max and not reader.is_full:
+            batch = self._batch or self._next_batch(reader, check_crc=check_crc)
+            if batch is None:
                 break
+            assert self.position is not None
             try:
-                self._read(found, records_max)
+                has_ended = reader.read(batch, self.position, found, records_max)
             except reader.errors as error:
-                assert self._header is not None
                 if found:
                     self.position = found[-1].offset + 1
-                self._damaged(self._header, str(error))
+                self._damaged(batch.header, str(error))
+                break
+            self.position = batch.header.next_offset if has_ended else found[-1].offset + 1
+            self.position_epoch = batch.leader_epoch
+            self._batch = None if has_ended else batch
         failure = self.error
         if not found and failure is not None and not self._chunks:
             # If a fetch is still possible, a persistent error comes back with the next one. Otherwise the error must be
@@ -260,8 +271,8 @@ class PartitionPosition:
             raise failure
         return found
 
-    def _next_batch(self, reader: BatchReader, *, check_crc: bool) -> bool:
-        """Opens the next batch. Returns False if there is none, or if it is damaged, in which case `error` is set."""
+    def _next_batch(self, reader: BatchReader, *, check_crc: bool) -> OpenBatch | None:
+        """Opens the next batch. Returns None if there is none, or if it is damaged, in which case `error` is set."""
         while self._chunks:
             chunk = self._chunks[0]
             if self.position is None or self.position < chunk.start_offset:
@@ -279,16 +290,15 @@ class PartitionPosition:
                     self.position_epoch = _known_epoch(header)
                     continue
                 try:
-                    self._records = reader.records(chunk.data[position : position + header.size_bytes])
-                except CorruptRecordError as error:
+                    records = reader.open(chunk.data, position, header)
+                except reader.errors as error:
                     self._damaged(header, str(error))
                     break
-                self._header = header
-                return True
+                return OpenBatch(self.topic_partition, header, _known_epoch(header), records)
             else:
                 self._chunks.popleft()
         self.follow_reset()
-        return False
+        return None
 
     def follow_reset(self) -> None:
         """Moves `position` to `fetch_offset` if all records before it were returned, because there may have been a
@@ -315,54 +325,6 @@ class PartitionPosition:
             f"it, seek to offset {header.next_offset}"
         )
 
-    def _read(self, found: list[ConsumerRecord], records_max: int) -> None:
-        """Reads records from the open batch until there are enough or the batch ends."""
-        header, records = self._header, self._records
-        assert header is not None and records is not None and self.position is not None
-        topic, partition = self.topic_partition
-        leader_epoch = _known_epoch(header)
-        timestamp_type = 1 if header.attributes & LOG_APPEND_TIME_FLAG else 0
-        first = self.position
-        for record in records:
-            offset = record.offset
-            if offset < first:
-                continue
-            key = record.key
-            value = record.value
-            headers = record.headers
-            found.append(
-                _new_record(
-                    ConsumerRecord,
-                    (
-                        topic,
-                        partition,
-                        leader_epoch,
-                        offset,
-                        record.timestamp,
-                        timestamp_type,
-                        key,
-                        value,
-                        headers,
-                        None,
-                        -1 if key is None else len(key),
-                        -1 if value is None else len(value),
-                        _headers_size(headers) if headers else -1,
-                    ),
-                )
-            )
-            if len(found) >= records_max:
-                self.position = offset + 1
-                self.position_epoch = leader_epoch
-                return
-        self.position = header.next_offset
-        self.position_epoch = leader_epoch
-        self._records = None
-        self._header = None
-
 
 def _known_epoch(header: RecordBatchHeader) -> int | None:
     return header.partition_leader_epoch if header.partition_leader_epoch >= 0 else None
-
-
-def _headers_size(headers: list[tuple[str, bytes | None]]) -> int:
-    return sum(len(name.encode()) + len(content or b"") for name, content in headers)

@@ -158,6 +158,12 @@ def read_batch(data: bytes) -> Iterator[DecodedRecord]:
     return batch
 
 
+def uncompressed_batch(batch: bytes, header: RecordBatchHeader, records: bytes) -> bytes:
+    """The header of `batch` with these uncompressed records. It is only for the codec: length and CRC stay the same."""
+    plain = _ATTRIBUTES.pack(header.attributes & ~COMPRESSION_MASK)
+    return batch[:_CRC_START] + plain + batch[_CRC_START + 2 : HEADER_SIZE] + records
+
+
 def keys_of(batch: bytes, header: RecordBatchHeader, records: bytes) -> Iterator[tuple[int, bytes | None, bool]]:
     """The offset delta, the key and whether it is a tombstone, for each record of a complete batch.
 
@@ -173,10 +179,7 @@ def keys_of(batch: bytes, header: RecordBatchHeader, records: bytes) -> Iterator
         for _, _, delta, key, is_tombstone in scan_records(records, header.record_count):
             yield delta, key, is_tombstone
         return
-    data = batch
-    if header.compression:
-        plain = _ATTRIBUTES.pack(header.attributes & ~COMPRESSION_MASK)
-        data = batch[:_CRC_START] + plain + batch[_CRC_START + 2 : HEADER_SIZE] + records
+    data = uncompressed_batch(batch, header, records) if header.compression else batch
     done = 0
     try:
         for record in DefaultRecordBatch(data):

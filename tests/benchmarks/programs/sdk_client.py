@@ -1,8 +1,9 @@
 """Uses Klamm's SDK or confluent-kafka as its documentation shows, and prints the records per second.
 
-    python sdk_client.py produce|consume klamm|confluent-kafka SERVERS TOPIC COUNT PARTITIONS
+    python sdk_client.py produce|consume|iterate klamm|confluent-kafka SERVERS TOPIC COUNT PARTITIONS
 
 `produce` first sends COUNT / 10 records that are not timed, and then COUNT. `consume` reads all of them.
+`iterate` reads them too, and prints this process's processor time in microseconds per record.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable
+from itertools import islice
 
 VALUE = b"x" * 100
 LINGER_MS = 5
@@ -76,13 +78,29 @@ def consume_with_klamm(servers: str, topic: str, count: int, partitions: int) ->
         return count / (time.monotonic() - began)
 
 
-def consume_with_confluent(servers: str, topic: str, count: int, partitions: int) -> float:
+def iterate_with_klamm(servers: str, topic: str, count: int) -> float:
+    from klamm.client import Consumer
+
+    with Consumer(bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
+        consumer.partitions_for_topic(topic)  # opens the connection
+        began = time.process_time()
+        consumer.subscribe([topic])
+        size = 0
+        for record in islice(consumer, count):
+            size += len(record.value)
+        assert size == count * len(VALUE), size
+        return count / (time.process_time() - began)
+
+
+def consume_with_confluent(
+    servers: str, topic: str, count: int, partitions: int, clock: Callable[[], float] = time.monotonic
+) -> float:
     from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
     options = {"group.id": "sdk", "enable.auto.commit": False, "fetch.queue.backoff.ms": QUEUE_FULL_MS}
     consumer = Consumer({"bootstrap.servers": servers, **options})
     consumer.list_topics(topic, timeout=30)  # opens the connection
-    began = time.monotonic()
+    began = clock()
     consumer.assign([TopicPartition(topic, number, OFFSET_BEGINNING) for number in range(partitions)])
     got = size = 0
     while got < count:
@@ -90,7 +108,7 @@ def consume_with_confluent(servers: str, topic: str, count: int, partitions: int
             assert message.error() is None, message.error()
             got += 1
             size += len(message.value() or b"")
-    rate = count / (time.monotonic() - began)
+    rate = count / (clock() - began)
     consumer.close()
     return rate
 
@@ -98,6 +116,10 @@ def consume_with_confluent(servers: str, topic: str, count: int, partitions: int
 def main(action: str, client: str, servers: str, topic: str, count: int, partitions: int) -> float:
     if action == "produce":
         return (produce_with_klamm if client == "klamm" else produce_with_confluent)(servers, topic, count)
+    if action == "iterate" and client == "klamm":
+        return 1e6 / iterate_with_klamm(servers, topic, count + count // 10)
+    if action == "iterate":
+        return 1e6 / consume_with_confluent(servers, topic, count + count // 10, partitions, time.process_time)
     consume = consume_with_klamm if client == "klamm" else consume_with_confluent
     return consume(servers, topic, count + count // 10, partitions)
 

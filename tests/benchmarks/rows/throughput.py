@@ -85,6 +85,24 @@ def sdk(work: Work) -> Iterator[Sample]:
         yield from _client_rates(work, "confluent-kafka", work.servers, None, " with confluent-kafka")
 
 
+def sdk_consumer(work: Work) -> Iterator[Sample]:
+    """One broker, 6 partitions, 550,000 records of 100 B that confluent-kafka has written. A `for` loop over Klamm's
+    consumer with default settings reads the value of each, and then confluent-kafka does so with `consume`, 5,000
+    records at a time. Each runs three times, in a process of its own. The time is the processor time of all threads."""
+    topic, count = work.topic(), work.count(500_000)
+
+    def run(action: str, client: str, servers: str) -> float:
+        command = loads.program("sdk_client", action, client, servers, topic, count, PARTITIONS, python=work.python)
+        return loads.run(command)[0]
+
+    loads.run(loads.program("sdk_client", "produce", "confluent-kafka", work.servers, topic, count, PARTITIONS))
+    for _ in range(3):
+        ours, theirs = run("iterate", "klamm", work.klamm.sdk_servers), run("iterate", "confluent-kafka", work.servers)
+        yield Sample("processor time", ours, "µs/record")
+        yield Sample("processor time of confluent-kafka", theirs, "µs/record")
+        yield Sample("ratio", ours / theirs, "times")
+
+
 def _client_rates(work: Work, client: str, servers: str, python: Path | None, suffix: str) -> Iterator[Sample]:
     topic, count = work.topic(), work.count(500_000)
     for action in ("produce", "consume"):

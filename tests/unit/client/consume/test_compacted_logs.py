@@ -2,28 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from random import Random
-from typing import Any
 
 import pytest
 from harness.keyed_logs import CleanedDisk, Record, append_keyed, records
-from klamm.client.consume.positions import BatchReader, PartitionPosition
+from klamm.client.consume.batch_readers import CodecReader
+from klamm.client.consume.positions import PartitionPosition
 from klamm.proto.identifiers import Offset, TopicPartition
-from klamm.proto.records.batch import RecordBatchHeader, batches
-from klamm.proto.records.codec import crc_is_right, decode_errors, read_batch
-
-
-class Reader(BatchReader):
-    def crc_is_right(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bool:
-        return crc_is_right(buffer, position, header)
-
-    def records(self, data: bytes) -> Iterator[Any]:
-        return read_batch(data)
-
-    @property
-    def errors(self) -> tuple[type[Exception], ...]:
-        return decode_errors()
+from klamm.proto.records.batch import batches
 
 
 def compacted() -> CleanedDisk:
@@ -52,7 +38,7 @@ def test_a_consumer_gets_each_record_that_is_left_from_wherever_it_begins(seed: 
                 )
                 kinds |= {(header.record_count, header.last_offset_delta + 1) for _, header in batches(data)}
                 position.add(data)
-            taken = position.take(random.choice((1, 2, 100)), Reader(), check_crc=True)
+            taken = position.take(random.choice((1, 2, 100)), CodecReader(), check_crc=True)
             got += [Record(each.offset, each.timestamp, each.key, each.value) for each in taken]
         assert got == [record for record in records(log) if record.offset >= start]
     assert kinds == {(0, 2), (1, 2), (2, 2)}

@@ -2,27 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any
-
 import pytest
-from klamm.client.consume.positions import EARLIEST, LATEST, BatchReader, PartitionPosition
+from klamm.client.consume.batch_readers import CodecReader
+from klamm.client.consume.positions import EARLIEST, LATEST, PartitionPosition
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError
 from klamm.proto.identifiers import TopicPartition
-from klamm.proto.records.batch import RecordBatchHeader, set_offset_and_epoch
-from klamm.proto.records.codec import build_batch, crc_is_right, decode_errors, new_builder, read_batch
-
-
-class Reader(BatchReader):
-    def crc_is_right(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bool:
-        return crc_is_right(buffer, position, header)
-
-    def records(self, data: bytes) -> Iterator[Any]:
-        return read_batch(data)
-
-    @property
-    def errors(self) -> tuple[type[Exception], ...]:
-        return decode_errors()
+from klamm.proto.records.batch import set_offset_and_epoch
+from klamm.proto.records.codec import build_batch, new_builder
 
 
 def batch(base: int, count: int, epoch: int = 0) -> bytes:
@@ -41,7 +27,7 @@ def at(offset: int) -> PartitionPosition:
 
 
 def taken(position: PartitionPosition, most: int = 100) -> list[int]:
-    return [record.offset for record in position.take(most, Reader(), check_crc=True)]
+    return [record.offset for record in position.take(most, CodecReader(), check_crc=True)]
 
 
 def test_a_batch_that_begins_below_the_position_is_cut() -> None:

@@ -1,0 +1,164 @@
+"""Turns batches into `ConsumerRecord`s. This is the work for each record, so the compiled build compiles it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from typing import Any, Final
+
+from ...proto.errors import KafkaError
+from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
+from ...proto.records import codec
+from ...proto.records.batch import HEADER_SIZE, LOG_APPEND_TIME_FLAG, RecordBatchHeader
+from ...proto.records.compression import decompress
+from ...proto.records.cursor import RecordCursor
+from ..structs import ConsumerRecord
+from .positions import OpenBatch, PartitionPosition
+
+_POLL_BYTES_MAX: Final = 64 * 1024 * 1024
+"""A poll opens no further batch once it has decompressed this many bytes. Small fetches can expand to gigabytes."""
+_ERRORS: Final[tuple[type[Exception], ...]] = (KafkaError, *codec.decode_errors())
+_RECORD: Final[Any] = ConsumerRecord
+_new_record: Final[Any] = tuple.__new__
+
+
+class CursorReader:
+    """The `BatchReader` of the compiled build. Each poll has its own."""
+
+    def __init__(self) -> None:
+        self.errors = _ERRORS
+        self.is_full = False
+        self._size_bytes = 0
+
+    def crc_is_right(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bool:
+        return codec.crc_is_right(buffer, position, header)
+
+    def open(self, buffer: bytes, position: int, header: RecordBatchHeader) -> Any:
+        if not header.compression:
+            return RecordCursor(header, buffer, position + HEADER_SIZE, position + header.size_bytes)
+        data = self._uncompressed(buffer, position, header)
+        return RecordCursor(header, data, 0, len(data))
+
+    def _uncompressed(self, buffer: bytes, position: int, header: RecordBatchHeader) -> bytes:
+        data = buffer[position + HEADER_SIZE : position + header.size_bytes]
+        data = data and decompress(data, header.compression, RECORD_BATCH_BYTES_MAX)
+        self._size_bytes += len(data)
+        self.is_full = self._size_bytes >= _POLL_BYTES_MAX
+        return data
+
+    def read(self, batch: OpenBatch, first: int, found: list[Any], records_max: int) -> bool:
+        cursor: RecordCursor = batch.records
+        topic, partition, leader_epoch, timestamp_type = _shared_fields(batch)
+        while cursor.advance():
+            if cursor.offset < first:
+                continue
+            key, value = cursor.key, cursor.value
+            fields = (
+                topic,
+                partition,
+                leader_epoch,
+                cursor.offset,
+                cursor.timestamp,
+                timestamp_type,
+                key,
+                value,
+                cursor.headers,
+                None,
+                -1 if key is None else len(key),
+                -1 if value is None else len(value),
+                cursor.headers_size,
+            )
+            found.append(_new_record(_RECORD, fields))
+            if len(found) >= records_max:
+                return False
+        return True
+
+
+class CodecReader(CursorReader):
+    """The `BatchReader` of the pure build, on aiokafka's compiled codec."""
+
+    def open(self, buffer: bytes, position: int, header: RecordBatchHeader) -> Any:
+        batch = buffer[position : position + header.size_bytes]
+        if header.compression:
+            batch = codec.uncompressed_batch(batch, header, self._uncompressed(batch, 0, header))
+        return codec.read_batch(batch)
+
+    def read(self, batch: OpenBatch, first: int, found: list[Any], records_max: int) -> bool:
+        topic, partition, leader_epoch, timestamp_type = _shared_fields(batch)
+        for record in batch.records:
+            offset = record.offset
+            if offset < first:
+                continue
+            key, value, headers = record.key, record.value, record.headers
+            fields = (
+                topic,
+                partition,
+                leader_epoch,
+                offset,
+                record.timestamp,
+                timestamp_type,
+                key,
+                value,
+                headers,
+                None,
+                -1 if key is None else len(key),
+                -1 if value is None else len(value),
+                _headers_size(headers) if headers else -1,
+            )
+            found.append(_new_record(_RECORD, fields))
+            if len(found) >= records_max:
+                return False
+        return True
+
+
+def _shared_fields(batch: OpenBatch) -> tuple[object, object, object, object]:
+    topic, partition = batch.topic_partition
+    return topic, partition, batch.leader_epoch, 1 if batch.header.attributes & LOG_APPEND_TIME_FLAG else 0
+
+
+def _headers_size(headers: list[tuple[str, bytes | None]]) -> int:
+    size = 0
+    for name, content in headers:
+        size += len(name.encode()) + len(content or b"")
+    return size
+
+
+class RecordIterator:
+    """Joins the runs of `one_by_one`. Unlike a generator, it can be continued after an error or a timeout."""
+
+    def __init__(self, next_run: Callable[[], Iterator[Any] | None]) -> None:
+        self._next_run: Final = next_run
+        self._run: Iterator[Any] = iter(())
+
+    def __iter__(self) -> RecordIterator:
+        return self
+
+    def __next__(self) -> Any:
+        while True:
+            # next() would not be safe: Ctrl-C could strike after the call, when the position has moved, and lose the
+            # record.
+            for record in self._run:
+                return record
+            if (run := self._next_run()) is None:
+                raise StopIteration
+            self._run = run
+
+
+def one_by_one(
+    position: PartitionPosition, records: list[ConsumerRecord], moves: int, end: tuple[int | None, int | None]
+) -> Generator[ConsumerRecord, None, None]:
+    """Returns the records one by one, and keeps `position` up to date. `end` is its offset and leader epoch after the
+    last one.
+
+    A seek or a new assignment drops the remaining records. So does a pause; since the position stays at the next
+    record, the remaining ones are fetched again after `resume`.
+    """
+    for record in records:
+        if position.moves != moves or position.paused:
+            return
+        position.position = record.offset + 1
+        position.position_epoch = record.leader_epoch
+        yield record
+    if position.moves == moves:
+        position.position, position.position_epoch = end
+        position.is_held = False
+        position.follow_reset()
