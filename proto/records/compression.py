@@ -133,18 +133,21 @@ def _unsnappy(data: bytes, size_bytes_max: int) -> bytes:
 
 
 def _unlz4(data: bytes, size_bytes_max: int) -> bytes:
-    from lz4.frame import LZ4FrameDecompressor
+    import lz4.frame as frame
 
-    frame = LZ4FrameDecompressor()
     try:
-        records = bytes(frame.decompress(data, max_length=size_bytes_max + 1))
+        # The library allocates all of `max_length`, which would take most of the time for a small batch.
+        for size in (min(max(len(data) * 8, _FIRST_GUESS_MIN), size_bytes_max + 1), size_bytes_max + 1):
+            records, _, has_ended = frame.decompress_chunk(frame.create_decompression_context(), data, max_length=size)
+            if has_ended:
+                break
     except (RuntimeError, ValueError) as error:
         raise CorruptRecordError(f"the records are not lz4: {error}") from error
     if len(records) > size_bytes_max:
         raise _too_much(size_bytes_max)
-    if not frame.eof:
+    if not has_ended:
         raise CorruptRecordError("the lz4 frame of the records ends early")
-    return records
+    return bytes(records)
 
 
 def _unzstd(data: bytes, size_bytes_max: int) -> bytes:
