@@ -8,5 +8,6 @@ if find_spec("pyarrow") is None:
 from ..schemas.registry_client import RegistryError, RegistrySettings
 from ..schemas.schema import InvalidRecordError, InvalidSchemaError
 from .scanning import Scan, scan
+from .writing import write
 
-__all__ = ["InvalidRecordError", "InvalidSchemaError", "RegistryError", "RegistrySettings", "Scan", "scan"]
+__all__ = ["InvalidRecordError", "InvalidSchemaError", "RegistryError", "RegistrySettings", "Scan", "scan", "write"]

@@ -100,7 +100,7 @@ class IndexedCodec:
         if not found:
             names = ", ".join(list(dict.fromkeys(self._names.values()))[:20])
             raise InvalidSchemaError(f"the schema has no message {message}; it has {names}")
-        self._encoded = found[0]
+        self.indexes = found[0]
 
     def decode(self, data: bytes) -> Any:
         codec, rest = self._split(data)
@@ -112,10 +112,10 @@ class IndexedCodec:
 
     def encode_python(self, value: Any) -> bytes:
         """It also takes an instance of the message's class."""
-        return write_indexes(self._encoded) + self._codec(self._encoded).encode_python(value)
+        return write_indexes(self.indexes) + self._codec(self.indexes).encode_python(value)
 
     def encode(self, value: Any) -> bytes:
-        return write_indexes(self._encoded) + self._codec(self._encoded).encode(value)
+        return write_indexes(self.indexes) + self._codec(self.indexes).encode(value)
 
     def _split(self, data: bytes) -> tuple[MessageCodec, bytes]:
         indexes, start = read_indexes(data)

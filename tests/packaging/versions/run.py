@@ -39,14 +39,16 @@ TESTS: Final = (
     "tests/unit/cluster/process/test_standard_services.py",
     "tests/contract/test_both_doors.py",  # a cluster of three brokers
 )
-REGISTRY_TESTS: Final = (
+EXTRA_TESTS: Final = (
     "tests/unit/registry/test_app.py",
     "tests/unit/registry/test_listener.py",
     "tests/unit/schemas/avro/test_records.py",
     "tests/unit/schemas/json_schema/test_records.py",
     "tests/unit/schemas/test_protobuf_texts.py",
+    "tests/unit/tables/formats",
+    "tests/unit/tables/test_decoding.py",
 )
-"""Only the lowest versions run these, with the `registry` extra. The other test runs have its newest versions."""
+"""Only the lowest versions run these, with the extras `registry` and `tables`. Other test runs have the newest ones."""
 TEST_PACKAGES: Final = (
     "confluent-kafka",
     "hypothesis",
@@ -98,10 +100,12 @@ def _environments(project: dict[str, Any], wheel: Path) -> Iterator[Environment]
             print(f"Python {version} is not installed, and not tested")
     for version, python in pythons.items():
         if version == versions[0]:
-            lowest = tuple(_lowest(project["dependencies"] + project["optional-dependencies"]["registry"]))
+            extras = project["optional-dependencies"]
+            needed = [*project["dependencies"], *extras["registry"], *extras["tables"]]
+            lowest = tuple(_lowest([each for each in needed if not each.startswith("klamm[")]))
             tools = (f"{package}==1.62.3" for package in GRPC_PACKAGES)
-            packages = (str(wheel), *lowest, *tools, *OF_THE_LOWEST, "httpx")  # for REGISTRY_TESTS
-            yield Environment(f"Python {version}, lowest versions", python, packages, TESTS + REGISTRY_TESTS)
+            packages = (str(wheel), *lowest, *tools, *OF_THE_LOWEST, "httpx")  # for EXTRA_TESTS
+            yield Environment(f"Python {version}, lowest versions", python, packages, TESTS + EXTRA_TESTS)
         else:
             yield Environment(f"Python {version}, newest versions", python, (str(wheel), *GRPC_PACKAGES))
 

@@ -1,0 +1,75 @@
+"""The part of the SDK's `Producer` that `write` uses, for any Kafka broker, on confluent-kafka."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any, Final, Self
+
+import confluent_kafka as ck
+
+from ..proto.errors import KafkaError
+from .kafka_source import klamm_error, klamm_errors
+
+_DEFAULTS: Final = {
+    "enable.idempotence": True,
+    "linger.ms": 100,
+    "compression.type": "lz4",
+    "partitioner": "murmur2_random",  # as in the SDK and in Java
+    "delivery.timeout.ms": 120_000,
+    "log_level": 0,
+}
+_WAIT_S: Final = 60
+
+
+class Delivery:
+    """The result for one record, which is known after `flush`."""
+
+    exception: KafkaError | None = None
+
+    def __call__(self, error: Any, _: Any) -> None:
+        if error is not None:
+            self.exception = klamm_error(error)
+
+
+class KafkaProducer:
+    """Raises Klamm's errors."""
+
+    def __init__(self, kafka: Mapping[str, Any], transactional_id: str | None, transaction_timeout_ms: int) -> None:
+        own = {"transactional.id": transactional_id, "transaction.timeout.ms": transaction_timeout_ms}
+        with klamm_errors():
+            self._producer: Any = ck.Producer({**_DEFAULTS, **(own if transactional_id else {}), **kafka})
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._producer.purge()
+
+    def send(self, topic: str, value: Any, key: Any, headers: Any, _: None, timestamp_ms: int | None) -> Delivery:
+        delivery = Delivery()
+        try:
+            self._producer.produce(
+                topic, value, key, on_delivery=delivery, timestamp=timestamp_ms or 0, headers=headers
+            )
+        except ck.KafkaException as error:
+            raise klamm_error(error.args[0]) from None
+        return delivery
+
+    @klamm_errors()
+    def flush(self) -> None:
+        while self._producer.flush(1):  # in steps, so that Ctrl-C works
+            pass
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        with klamm_errors():
+            self._producer.init_transactions(_WAIT_S)
+            self._producer.begin_transaction()
+            try:
+                yield
+                self._producer.commit_transaction(_WAIT_S)
+            except BaseException:
+                with suppress(ck.KafkaException):  # the brokers then abort it when it times out
+                    self._producer.abort_transaction(_WAIT_S)
+                raise

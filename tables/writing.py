@@ -1,0 +1,230 @@
+"""Writes the rows of a DataFrame to a topic, some thousand at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from typing import Any, Final, Literal, Unpack
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..client.arguments import FOR_ANY_RECORD
+from ..client.producer import Producer
+from ..proto.errors import KafkaError
+from ..schemas import wire_format
+from ..schemas.protobuf.files import load
+from ..schemas.protobuf.records import IndexedCodec
+from ..schemas.protobuf.wire import write_indexes
+from ..schemas.record_encoder import choose_schema
+from ..schemas.registry_client import RegistryClient
+from ..schemas.resolver import Resolver
+from ..schemas.schema import InvalidRecordError, InvalidSchemaError, SchemaType
+from ..schemas.subjects import Draft, register
+from .connection import Connection, ConnectionArguments
+from .formats import Columns, format_of
+
+_ROWS_MAX: Final = 20_000
+_BYTES_MAX: Final = 8 << 20
+_OWN: Final = ("partition", "offset", "timestamp", "key", "headers", "deleted", "error", "value")
+_PRODUCER: Final[dict[str, Any]] = {
+    **FOR_ANY_RECORD,
+    "linger_ms": 100,
+    "batch_size": 256 << 10,
+    "compression_type": "lz4",
+    "transaction_timeout_ms": 900_000,  # the most that brokers allow by default
+}
+
+
+def write(
+    topic: str,
+    frame: Any,
+    *,
+    key: str | Sequence[str] | None = None,
+    format: Literal["avro", "protobuf", "json"] | None = None,
+    message: str | None = None,
+    transactional_id: str | None = None,
+    prefix: str = "_",
+    **arguments: Unpack[ConnectionArguments],
+) -> int:
+    """Writes one record for each row, and returns their number once all are acknowledged. See docs/use/dataframes.md.
+
+    :param frame: anything with `__arrow_c_stream__`, such as a frame of polars or pandas, a query of DuckDB, or a scan
+    :param key: the column with the keys, or a list of columns for keys with fields. They also stay in the value.
+    :param format: for a subject that does not exist yet. The default is Avro, or plain JSON if no registry is known.
+    :param message: the name of the values' Protobuf message, if it is not the first one of its schema
+    :param transactional_id: readers of committed records see all rows or none. The call may take up to 15 minutes.
+    :param prefix: of the columns that `scan` adds, such as `_key` and `_timestamp`
+    :raises InvalidRecordError: a row does not fit the schema; the message has its number, counted from 0
+    :raises InvalidSchemaError: the format has no type for a column, or the subject has another format
+    :raises KafkaError: a record was not acknowledged. A note on each error says which rows were written.
+    """
+    if format not in (None, "avro", "protobuf", "json"):
+        raise ValueError(f'format must be "avro", "protobuf" or "json", not {format!r}')
+    if not hasattr(frame, "__arrow_c_stream__"):
+        raise TypeError(f"a {type(frame).__name__} has no __arrow_c_stream__; pass a DataFrame or a pyarrow.Table")
+    # pandas leaves even a named index out if its values form a range.
+    if hasattr(frame, "reset_index") and (levels := [name for name in frame.index.names if name is not None]):
+        frame = frame.reset_index(levels)
+    connection, count = Connection(**arguments), 0
+    with ExitStack() as stack:
+        reader = stack.enter_context(pa.RecordBatchReader.from_stream(frame))
+        records = _Records(topic, connection.registry(), reader.schema, key, format, message, prefix)
+        producer = stack.enter_context(_producer(connection, transactional_id))
+        if transactional_id is not None:
+            stack.enter_context(producer.transaction())
+        try:
+            for rows in _slices(reader):
+                _send(producer, topic, records.of(rows, count), count)
+                count += len(rows)
+        except Exception as error:
+            error.add_note("No row was committed." if transactional_id else f"The first {count} rows were written.")
+            raise
+    return count
+
+
+def _send(producer: Any, topic: str, records: Iterator[tuple[Any, ...]], first: int) -> None:
+    """Returns when all records are acknowledged."""
+    sent: list[Any] = []
+    try:
+        sent.extend(producer.send(topic, *record) for record in records)
+        producer.flush()
+        for index, future in enumerate(sent):
+            if future.exception is not None:
+                del sent[index:]
+                raise future.exception
+    except KafkaError as error:
+        error.add_note(f"Row {first + len(sent)} has failed. Other rows from {first} on may have reached the topic.")
+        raise
+
+
+def _producer(connection: Connection, transactional_id: str | None) -> Any:
+    if connection.kafka is None:
+        return Producer(**_PRODUCER | connection.arguments, transactional_id=transactional_id)
+    from .kafka_producer import KafkaProducer
+
+    return KafkaProducer(connection.kafka, transactional_id, _PRODUCER["transaction_timeout_ms"])
+
+
+def _slices(reader: pa.RecordBatchReader) -> Iterator[pa.RecordBatch]:
+    for batch in reader:
+        step = max(1, min(_ROWS_MAX, _BYTES_MAX * len(batch) // (batch.nbytes + 1)))
+        yield from (batch.slice(start, step) for start in range(0, len(batch), step))
+
+
+class _Records:
+    """Knows which columns become which part of a record."""
+
+    def __init__(
+        self,
+        topic: str,
+        registry: RegistryClient | None,
+        schema: pa.Schema,
+        key: str | Sequence[str] | None,
+        format: str | None,
+        message: str | None,
+        prefix: str,
+    ) -> None:
+        self._own = {name: prefix + name for name in _OWN if prefix + name in schema.names}
+        self._fields = [n for n in schema.names if n not in self._own.values() and not n.startswith("__index_level_")]
+        self._key = self._own.get("key") if key is None else key
+        if missing := {*([self._key] if isinstance(self._key, str) else self._key or ())} - {*schema.names}:
+            raise ValueError(f"key: the frame has no column {min(missing)!r}; it has {', '.join(schema.names)}")
+        if not self._fields and "value" not in self._own and "deleted" not in self._own:
+            raise ValueError("the frame has no column for the values")
+        empty = pa.RecordBatch.from_struct_array(pa.nulls(0, pa.struct(schema)))
+        self._values = _Encoder(topic, "value", registry, self._values_in(empty).type, format, message)
+        self._keys = _Encoder(topic, "key", registry, self._keys_in(empty).type, self._values.format)
+        # Such a header would name another schema than the id that is now in front.
+        self._stale = {wire_format.header_name(each.part) for each in (self._keys, self._values) if each.columns}
+
+    def _values_in(self, rows: pa.RecordBatch) -> pa.Array:
+        return rows.select(self._fields).to_struct_array() if self._fields else pa.nulls(len(rows))
+
+    def _keys_in(self, rows: pa.RecordBatch) -> pa.Array:
+        if isinstance(self._key, str):
+            return rows[self._key]
+        return rows.select(self._key).to_struct_array() if self._key else pa.nulls(len(rows))
+
+    def of(self, rows: pa.RecordBatch, first: int) -> Iterator[tuple[Any, ...]]:
+        """Returns the arguments of `Producer.send` for each row. `first` is the number of the first one."""
+        own = {name: rows[self._own[name]] if name in self._own else pa.nulls(len(rows)) for name in _OWN}
+        if (bad := pc.index(own["error"].is_valid(), True).as_py()) >= 0:
+            raise InvalidRecordError(f"row {first + bad} is a bad record; filter by {self._own['error']} first")
+        deleted = own["deleted"].cast(pa.bool_()).fill_null(False)
+        values = self._values.encode(self._values_in(rows), pc.or_(deleted, own["value"].is_valid()), first)
+        if own["value"].null_count < len(rows):
+            undecoded = zip(values, own["value"].to_pylist(), deleted.to_pylist(), strict=True)
+            values = [value if given is None or is_deleted else given for value, given, is_deleted in undecoded]
+        keys = self._keys.encode(column := self._keys_in(rows), column.is_null(), first)
+        headers = [
+            each and [(header["name"], header["value"]) for header in each if header["name"] not in self._stale]
+            for each in own["headers"].to_pylist()
+        ]
+        times = own["timestamp"].cast(pa.timestamp("ms", "UTC"), safe=False).cast(pa.int64()).to_pylist()
+        return zip(values, keys, headers, [None] * len(rows), times, strict=True)
+
+
+class _Encoder:
+    """Encodes the keys or the values with the latest schema of their subject. It registers one if there is none."""
+
+    def __init__(
+        self,
+        topic: str,
+        part: wire_format.Part,
+        registry: RegistryClient | None,
+        of: pa.DataType,
+        format: str | None,
+        message: str | None = None,
+    ) -> None:
+        self.part, self.format, self._start = part, format, b""
+        self.columns: Columns | None = None  # None: bytes stay as they are, and all else becomes text
+        if pa.types.is_null(of):
+            return
+        if registry is None:
+            if format not in (None, "json"):
+                raise InvalidSchemaError(f"the format {format} needs a schema registry; pass registry_url")
+            from .formats.json import columns_of_type  # here, because its libraries take time to import
+
+            self.columns = columns_of_type(of) if pa.types.is_nested(of) else None
+            return
+        subject = wire_format.subject_of(topic, part)
+        if chosen := choose_schema(registry, subject, None):
+            schema_id, schema = chosen.id, Resolver(registry).schema(chosen.id, subject)  # needs no Protobuf compiler
+        elif pa.types.is_nested(of):
+            schema = format_of(SchemaType((format or "avro").upper())).schema_for(of, message or part.title())
+            schema_id = register(registry, subject, Draft(schema))[-1].id
+        else:
+            return
+        self.format = schema.type.lower()
+        if part == "value" and format not in (None, self.format):
+            raise InvalidSchemaError(f"{subject} has the format {self.format}, and not {format}")
+        indexes: tuple[int, ...] = (0,)
+        self._start = wire_format.frame(schema_id, b"")
+        if schema.type is SchemaType.PROTOBUF:
+            indexes = IndexedCodec(load(schema, for_records=True), message or "").indexes
+            self._start += write_indexes(indexes)
+        self.columns = format_of(schema.type).columns(schema, indexes)
+
+    def encode(self, values: pa.Array, absent: pa.Array, first: int) -> list[bytes | None]:
+        """Returns the bytes for each row, or None where `absent` is true."""
+        if self.columns is None:
+            return [each if each is None or type(each) is bytes else str(each).encode() for each in values.to_pylist()]
+        if getattr(values.type, "names", ()) == ["value"] and not pa.types.is_struct(self.columns.type):
+            values = values.field(0)  # as a scan gives it for a schema without fields, such as "string"
+        if not absent.true_count:
+            return self._encoded(self.columns, values, range(first, first + len(values)))
+        present = pc.indices_nonzero(pc.invert(absent)).to_pylist()
+        # `take` cannot handle the string views of polars.
+        values = pa.ListViewArray.from_arrays(present, [1] * len(present), values).flatten()
+        found = iter(self._encoded(self.columns, values, [first + row for row in present]))
+        return [None if each else next(found) for each in absent.to_pylist()]
+
+    def _encoded(self, columns: Columns, values: pa.Array, rows: Sequence[int]) -> list[bytes | None]:
+        try:
+            return [self._start + each for each in columns.encode(values)] if rows else []
+        except InvalidRecordError as error:
+            if len(rows) == 1:
+                raise InvalidRecordError(f"the {self.part} of row {rows[0]} does not fit: {error}") from None
+        half = len(rows) // 2
+        return self._encoded(columns, values[:half], rows[:half]) + self._encoded(columns, values[half:], rows[half:])
