@@ -20,6 +20,7 @@ from benchmarks.rows import (
     recovery,
     registry,
     scaling,
+    tables,
     throughput,
     tools,
 )
@@ -73,6 +74,10 @@ BUCKET: Final = (
     _klamm_only("bucket-producer", "Kafka's producer tool, with a bucket and without", bucket.producer_cost, 0),
     _klamm_only("bucket-commit", "a transaction's commit, with a bucket and without", bucket.commit_latency, 0),
 )
+TABLES: Final = (
+    _klamm_only("scan", "a topic into polars, against two poll loops", tables.scan, 0),
+    _klamm_only("write", "a polars frame into a topic, against a produce loop", tables.write, 0),
+)
 ROWS: Final = (
     *COMPARISON,
     *SHARE,
@@ -84,6 +89,7 @@ ROWS: Final = (
     _klamm_only("migrate", "klamm migrate beside MirrorMaker 2", migration.beside_mirror_maker, 1, alone=True),
     _klamm_only("registry", "a new cluster with a schema registry", registry.first_schema, 0),
     _klamm_only("schemas", "a registry with 10,000 schemas", registry.many_schemas, 0),
+    *TABLES,
     *BUCKET,
     *COSTS,
     *SCALING,
@@ -96,6 +102,7 @@ SETS: Final = {
         for name, rows in {
             "comparison": COMPARISON,
             "share": SHARE,
+            "tables": TABLES,
             "bucket": BUCKET,
             "costs": COSTS,
             "scaling": SCALING,
