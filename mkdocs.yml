@@ -77,6 +77,7 @@ nav:
           - use/command-line.md
           - use/profiles.md
           - use/schemas.md
+          - use/dataframes.md
           - use/console.md
           - use/transactions.md
           - use/queues.md
@@ -118,6 +119,7 @@ nav:
   - Reference:
       - reference/commands.md
       - reference/sdk.md
+      - reference/tables.md
       - reference/test-kit.md
       - reference/compatibility.md
       - reference/registry-api.md

@@ -25,7 +25,7 @@ DOCS: Final = Path(__file__).resolve().parents[1]
 _API: Final = re.compile(r"^<!-- api: (\S+)((?: -\w+)*) -->$", re.MULTILINE)
 _GENERATED: Final = re.compile(r"^<!-- generated: (commands|errors|fixtures|marks|pytest options) -->$", re.MULTILINE)
 _NOT_ON_THE_SITE: Final = re.compile(r"^<!-- not on the site -->\n(.+\n)+", re.MULTILINE)
-_PUBLIC_MODULES: Final = ("klamm.client", "klamm.testing")
+_PUBLIC_MODULES: Final = ("klamm.client", "klamm.tables", "klamm.testing")
 
 
 def expand(markdown: str) -> str:

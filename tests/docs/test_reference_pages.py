@@ -12,6 +12,7 @@ from typing import Any
 
 import klamm.client
 import klamm.client.tracing
+import klamm.tables
 import klamm.testing
 import pytest
 from harness.repository import ROOT
@@ -40,7 +41,7 @@ def methods(owner: Any) -> Iterator[tuple[str, Any]]:
 
 
 @pytest.mark.parametrize(
-    "module", [klamm.client, klamm.client.tracing, klamm.testing], ids=lambda module: module.__name__
+    "module", [klamm.client, klamm.client.tracing, klamm.tables, klamm.testing], ids=lambda module: module.__name__
 )
 def test_each_public_name_is_in_the_reference(module: Any) -> None:
     paths = [path for path in DOCUMENTED if path.rpartition(".")[0] == module.__name__]

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -55,6 +56,19 @@ def test_a_schema_evolves_and_a_field_without_a_default_is_refused(klamm: Kit) -
     assert second == "wrote {'item': 'chair', 'quantity': 4} with version 2"
     assert refused.startswith("refused: ") and "Order.price is new and has no default" in refused
     assert read == ["read {'item': 'lamp', 'quantity': 1}", "read {'item': 'chair', 'quantity': 4}"]
+
+
+def test_a_frame_is_written_scanned_queried_and_drawn(
+    klamm: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert run(example("dataframes.py")) == ["wrote 5000 orders", "read 5000 orders", "the best item is coffee"]
+    assert (tmp_path / "revenue.png").read_bytes().startswith(b"\x89PNG")
+
+
+def test_the_workers_of_dask_read_each_row_once(klamm: Kit) -> None:
+    sums = [f"sensor-{number}: 10000 readings, 495000 in all" for number in range(3)]
+    assert run(example("dask_split.py")) == ["read in 4 parts", *sums]
 
 
 def test_members_share_partitions_and_go_on_at_the_commit(klamm: Kit) -> None:
