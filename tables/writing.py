@@ -78,7 +78,7 @@ def write(
                 _send(producer, topic, records.of(rows, count), count)
                 count += len(rows)
         except Exception as error:
-            error.add_note("No row was committed." if transactional_id else f"The first {count} rows were written.")
+            error.add_note("No row was committed." if transactional_id else f"Rows written before that: {count}.")
             raise
     return count
 

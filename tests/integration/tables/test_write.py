@@ -51,12 +51,13 @@ def random_type(dice: random.Random, depth: int = 0) -> Any:
 
 
 def random_value(dice: random.Random, of: Any, *, is_nullable: bool = True) -> Any:
+    """The items of lists and maps are never null, because Protobuf cannot hold that."""
     if is_nullable and dice.random() < 0.2:
         return None
     if pa.types.is_map(of):
         return [(key, random_value(dice, of.item_type, is_nullable=False)) for key in "a"[: dice.randrange(2)]]
     if pa.types.is_list(of):
-        return [random_value(dice, of.value_type) for _ in range(dice.randrange(3))]
+        return [random_value(dice, of.value_type, is_nullable=False) for _ in range(dice.randrange(3))]
     return {each.name: random_value(dice, each.type) for each in of} if pa.types.is_struct(of) else SCALARS[of](dice)
 
 
