@@ -27,7 +27,11 @@ class ConnectionArguments(CommonArguments, total=False):
     kafka: Mapping[str, Any] | None
     """The settings of confluent-kafka, to use Apache Kafka or any other broker through that library."""
     registry_url: str | RegistrySettings | None
-    """The schema registry, or "" for none. None: the one in the file of KLAMM_CLIENT_CONFIG, or KLAMM_REGISTRY_URL."""
+    """The schema registry, or "" for none. None: the one in the file of KLAMM_CLIENT_CONFIG, or KLAMM_REGISTRY_URL.
+
+    It gets the cluster's login only if both are in the same call or the same file, and never over plain HTTP to another
+    machine. For another login, write https://USER:PASSWORD@HOST:PORT.
+    """
 
 
 class Connection:
@@ -65,7 +69,7 @@ class Connection:
         """Returns a new reader, which is a context manager. It takes the other options of `open_source`."""
         from .source import open_source
 
-        return open_source(kafka=self.kafka, **self.arguments, **options)
+        return open_source(kafka=self.kafka, **self.arguments | options)
 
     def registry(self) -> RegistryClient | None:
         """Returns None if no registry is known. :raises ValueError: its URL is not valid"""

@@ -282,4 +282,8 @@ class _Contents:
             yield from self._pieces(writer, Group(group.rows[:half], group.data[:half]))
             yield from self._pieces(writer, Group(group.rows[half:], group.data[half:]))
         else:
-            yield group.rows, f"cannot be decoded: {problem}"
+            is_inferred = writer == self._plain and not self._given
+            yield (
+                group.rows,
+                f"{'does not fit the JSON of the sample' if is_inferred else 'cannot be decoded'}: {problem}",
+            )

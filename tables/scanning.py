@@ -64,26 +64,26 @@ def scan(
         names = partitions_of(source, [topic], partitions or ())
         topic_id = source.topic_id(topic)
         starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END))
-        ranges = {name: (starts[name], max(starts[name], (ends or starts)[name])) for name in names}
-        ranges = ranges if partitions is None or len(partitions) else {}
-        sample = None if raw else _sample(source, ranges, sample_size)
-    registry = None if raw else link.registry()
+    chosen = [name for name in names if partitions is None or name.partition in partitions]
+    ranges = {name: (starts[name], max(starts[name], (ends or starts)[name])) for name in chosen}
+    registry, sample = (None, None) if raw else (link.registry(), _sample(link, ranges, sample_size))
     if not (raw or registry or schema) and sample and pc.all(pc.starts_with(sample["_value"], b"\0\0")).as_py():
         logging.getLogger(__name__).warning(_NO_REGISTRY, topic)
     decoder = Decoder(topic, registry, schema=schema, prefix=prefix, on_error=on_error, sample=sample)
     return Scan(topic, ranges, link, decoder, topic_id, ranges if latest else None, progress)
 
 
-def _sample(source: Source, ranges: Ranges, size: int) -> pa.RecordBatch | None:
+def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch | None:
     """Reads both ends of each range. Not every offset has a value, so it reads more until it finds one."""
     length = max(1, size // (2 * sum(start < end for start, end in ranges.values()) or 1))
-    while True:
-        heads = {name: (start, min(start + length, end)) for name, (start, end) in ranges.items()}
-        tails = {name: (max(heads[name][1], end - length), end) for name, (_, end) in ranges.items()}
-        table = pa.Table.from_batches([*read_ranges(source, heads), *read_ranges(source, tails)], RAW)
-        if table["_value"].null_count < len(table) or all(heads[name][1] == tails[name][0] for name in ranges):
-            return pa.concat_batches(table.to_batches()) if len(table) else None
-        length *= 8
+    with link.source(max_partition_fetch_bytes=1 << 16, max_poll_records=1000) as source:
+        while True:
+            heads = {name: (start, min(start + length, end)) for name, (start, end) in ranges.items()}
+            tails = {name: (max(heads[name][1], end - length), end) for name, (_, end) in ranges.items()}
+            table = pa.Table.from_batches([*read_ranges(source, heads), *read_ranges(source, tails)], RAW)
+            if table["_value"].null_count < len(table) or all(heads[name][1] == tails[name][0] for name in ranges):
+                return pa.concat_batches(table.to_batches()) if len(table) else None
+            length *= 8
 
 
 @dataclass(frozen=True, eq=False, repr=False)

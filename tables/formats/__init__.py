@@ -48,4 +48,7 @@ class Format(Protocol):
 def format_of(schema_type: SchemaType) -> Format:
     """Imports a format, with its libraries, when it is first needed."""
     name = {SchemaType.AVRO: "avro", SchemaType.PROTOBUF: "protobuf", SchemaType.JSON: "json"}[schema_type]
-    return cast(Format, importlib.import_module(f"{__package__}.{name}"))
+    try:
+        return cast(Format, importlib.import_module(f"{__package__}.{name}"))
+    except ModuleNotFoundError as error:
+        raise ModuleNotFoundError(f"{error}: pip install 'klamm[tables]'", name=error.name) from None
