@@ -125,6 +125,8 @@ def test_all_formats_and_versions_are_read(local: LocalCluster, scanned: Callabl
     assert rows(*parts) == ROWS[8:]
     assert rows(scanned("avro", offset="-1")) == ROWS[10:]
     assert pa.table(scanned("avro", registry_url=""))["_value"].null_count == 0
+    admin = AdminClient({"bootstrap.servers": local.kafka_bootstrap_servers})
+    assert admin.list_consumer_groups().result().valid == []
     check_deleted_records(local.kafka_bootstrap_servers, "json", scanned)
 
 
@@ -134,7 +136,7 @@ def test_three_engines_read_a_scan_many_times_and_see_its_errors(scanned: Callab
     import pandas as pd
     import polars as pl
 
-    orders, bad = scanned("avro"), scanned("bad")
+    orders, bad = scanned("avro"), scanned("bad", max_poll_records=1)  # so that good batches come first
     assert pl.DataFrame(orders).sort("id").select("id", "note").to_dicts() == ROWS
     assert pd.DataFrame.from_arrow(orders)["id"].sum() == 66
     with duckdb.connect() as database:

@@ -63,7 +63,7 @@ def avro(schema: str, value: Any) -> bytes:
 def raw(*values: bytes | None, keys: Any = None, headers: Any = None) -> pa.RecordBatch:
     count = len(values)
     columns = [7] * count, range(count), [0] * count, keys or [None] * count, headers or [[]] * count, values
-    batch = from_lists(columns)
+    batch = from_lists(*columns)
     return pa.concat_batches([batch, batch])[count:]
 
 

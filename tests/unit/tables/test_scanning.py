@@ -64,7 +64,7 @@ class Source:
             polled = list(enumerate(self.logs[name]))[self.positions[name] :][:3]
             rows += [(name.partition, offset, 0, each[0], [], each[1]) for offset, each in polled if each]
             self.positions[name] += len(polled)
-        return from_lists(list(zip(*rows, strict=True))) if rows else None
+        return from_lists(*zip(*rows, strict=True)) if rows else None
 
 
 @pytest.fixture
