@@ -32,6 +32,7 @@ COMMANDS: Final = (
     LazyCommand("clean", "up:clean", "Delete the cluster in this folder with all its data."),
     LazyCommand("produce", "produce:produce", "Write the lines of a file or of standard input to a topic."),
     LazyCommand("consume", "consume:consume", "Print the records of topics as they arrive."),
+    LazyCommand("sink", "sink:sink", "Copy a topic into an Iceberg table, exactly once."),
     LazyCommand("brokers", "brokers:list_brokers", "List the brokers of the cluster."),
     LazyCommand("clients", "clients:clients", "List the clients that are connected to the brokers."),
     LazyCommand("rebalance", "rebalance:rebalance", "Spread partitions evenly over racks, brokers and disks."),

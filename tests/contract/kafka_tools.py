@@ -195,6 +195,12 @@ def avro_jars() -> Path:
     return _cached(CACHE / f"avro-{zlib.crc32(pom.read_bytes()):08x}", pom)
 
 
+def iceberg_jars() -> Path:
+    """The folder with Iceberg's REST catalog. :raises NoKafkaToolsError: it is not available"""
+    pom = POM.parent / "iceberg" / "pom.xml"
+    return _cached(CACHE / f"iceberg-{zlib.crc32(pom.read_bytes()):08x}", pom)
+
+
 def _jars() -> Path:
     given = os.environ.get("KLAMM_KAFKA_JARS")
     return Path(given) if given else _cached(CACHE / kafka_version(), POM)

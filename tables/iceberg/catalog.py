@@ -1,0 +1,107 @@
+"""The embedded catalog of a folder, and what the sink has to know about the other catalogs of pyiceberg."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import uuid
+import weakref
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from pyiceberg import exceptions
+from pyiceberg.catalog import Catalog
+from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.catalog.sql import SqlCatalog
+from pyiceberg.io.pyarrow import PyArrowFileIO
+from pyiceberg.table import Table
+from sqlalchemy.exc import DBAPIError
+
+from ...schemas.registry_client import RegistryUnavailableError
+from . import SinkError
+
+NAMESPACE: Final = "default"
+_REQUEST_SECONDS_MAX: Final = 60
+_REFUSALS: Final = (
+    PermissionError,
+    exceptions.BadRequestError,
+    exceptions.UnauthorizedError,
+    exceptions.ForbiddenError,
+)
+
+
+def open_catalog(where: str | os.PathLike[str] | Catalog) -> Catalog:
+    """Returns the catalog of a folder, or the given one."""
+    if isinstance(where, RestCatalog):  # it has no timeout, so a lost response would block the sink forever
+        where._session.request = partial(where._session.request, timeout=_REQUEST_SECONDS_MAX)
+    return where if isinstance(where, Catalog) else FolderCatalog(where)
+
+
+def may_pass(error: Exception) -> bool:
+    """True for a failure of the catalog, the storage or the registry after which another attempt can succeed."""
+    passing = (OSError, DBAPIError, exceptions.RESTError, exceptions.CommitFailedException, RegistryUnavailableError)
+    return isinstance(error, passing) and not isinstance(error, _REFUSALS)
+
+
+class FolderCatalog(SqlCatalog):  # type: ignore[misc]
+    """SQLite's catalog in `catalog.db`. The table `default.NAME` is in the folder NAME beside it."""
+
+    def __init__(self, folder: str | os.PathLike[str]) -> None:
+        path = Path(folder).resolve()
+        if re.search(r"://|[?#]", f"{folder} {path}"):
+            raise SinkError(f"{folder} must be a local folder without ? or # in its path; a bucket needs a catalog")
+        path.mkdir(parents=True, exist_ok=True)
+        self._url = f"file://{path.as_posix()}"
+        file_io = {"py-io-impl": f"{__name__}.{DurableFileIO.__name__}"}
+        super().__init__("klamm", uri=f"sqlite:///{path}/catalog.db", warehouse=self._url, **file_io)
+        weakref.finalize(self, self.engine.dispose)
+        self.create_namespace_if_not_exists(NAMESPACE, {"location": self._url})
+
+    def load_table(self, identifier: Any) -> Table:
+        """Also updates the version hint, by which DuckDB and polars read a table from its path.
+
+        It looks at the catalog again after it has written the hint, so a slow process never leaves an older one.
+        """
+        while True:
+            table = super().load_table(identifier)
+            if not table.metadata_location.startswith(f"{self._url}/"):  # it would write to the original's files
+                raise SinkError(f"the folder was moved or copied, but its table is still at {table.location()}")
+            newest = Path(table.metadata_location.removeprefix("file://"))
+            hint, text = newest.with_name("version-hint.text"), newest.name.removesuffix(".metadata.json").encode()
+            if hint.exists() and hint.read_bytes() == text:
+                return table
+            with _DurableFile(new := hint.with_name(f"{file_id(table)}.hint"), "w") as file:
+                file.write(text)
+            new.replace(hint)
+
+
+def file_id(table: Table) -> uuid.UUID:
+    """Returns a new id for the name of a file. It ends with `file_mark`."""
+    return uuid.UUID(bytes=os.urandom(8) + table.metadata.table_uuid.bytes[8:])
+
+
+def file_mark(table: Table) -> str:
+    """Returns a part of the table's UUID. Only a file with it in its name is known to be from a sink of this table."""
+    return str(table.metadata.table_uuid)[19:]
+
+
+class DurableFileIO(PyArrowFileIO):  # type: ignore[misc]
+    """Syncs each new file. SQLite syncs a commit, so after a power failure it could name files that are empty."""
+
+    def new_output(self, location: str) -> Any:
+        output, path = super().new_output(location), Path(location.removeprefix("file://"))
+        path.parent.mkdir(parents=True, exist_ok=True)
+        output.create = lambda overwrite=False: io.BufferedWriter(_DurableFile(path, "w" if overwrite else "x"))
+        return output
+
+
+class _DurableFile(io.FileIO):
+    def close(self) -> None:
+        if not self.closed:
+            os.fsync(self.fileno())
+            if os.name == "posix":
+                os.fsync(folder := os.open(Path(str(self.name)).parent, os.O_RDONLY))
+                os.close(folder)
+        super().close()

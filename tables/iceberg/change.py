@@ -1,0 +1,119 @@
+"""One attempt to change an Iceberg table.
+
+pyiceberg's own `commit_transaction` is not used. It repeats a refused append on top of whatever was committed since,
+which doubles the rows of a writer that is out of date. With its retries switched off, it deletes the files of a
+refused request, although an earlier copy of that request may have succeeded.
+"""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final
+
+import pyarrow as pa
+from pyiceberg.catalog import MetastoreCatalog
+from pyiceberg.exceptions import CommitFailedException
+from pyiceberg.expressions import AlwaysTrue
+from pyiceberg.io.pyarrow import ArrowScan, _dataframe_to_data_files
+from pyiceberg.manifest import DataFile
+from pyiceberg.table import FileScanTask, Table, Transaction
+from pyiceberg.table.snapshots import Operation, Summary
+from pyiceberg.table.update import AssertTableUUID, update_table_metadata
+from pyiceberg.utils.bin_packing import ListPacker
+
+from .catalog import file_id
+
+FILE_BYTES: Final = 256 << 20
+"""The size in memory up to which files are rewritten together."""
+ARROW_BYTES: Final = "klamm.arrow-bytes"
+"""In a snapshot's summary: the size in memory of the rows that it adds."""
+_ATTEMPTS: Final = 10
+
+
+def commit(table: Table, prepare: Callable[[Change], bool]) -> bool:
+    """Reloads the table, and commits what `prepare` stages, unless that returns False. Returns the same.
+
+    If another writer was faster, it starts again. After any error the commit may or may not have happened.
+    """
+    for attempt in range(_ATTEMPTS):
+        change = Change(table.refresh())
+        if not prepare(change):
+            return False
+        try:
+            change.send()
+        except CommitFailedException:
+            time.sleep(random.uniform(0, 0.02 * 1.5**attempt))
+        else:
+            return True
+    raise CommitFailedException(f"other writers were faster {_ATTEMPTS} times")
+
+
+class Change(Transaction):  # type: ignore[misc]
+    """Updates that the catalog accepts only if the main branch is still where it was when they were staged."""
+
+    def __init__(self, table: Table) -> None:
+        super().__init__(table)
+        self._staged, self._applied = table.metadata, 0
+
+    @property
+    def table_metadata(self) -> Any:
+        """pyiceberg copies all snapshots on each access, which would take most of a commit's time."""
+        if self._applied < len(self._updates):
+            self._staged = update_table_metadata(self._table.metadata, self._updates)
+            self._applied = len(self._updates)
+        return self._staged
+
+    def files(self) -> list[FileScanTask]:
+        return list(self._scan().plan_files())
+
+    def bytes_in_memory(self) -> Callable[[FileScanTask], int]:
+        """Returns a function that estimates it for a file. Compression makes the size on disk a bad measure."""
+        summaries = [each.summary for each in self._table.snapshots() if each.summary and each.summary[ARROW_BYTES]]
+        size, rows = (sum(int(each[key] or 0) for each in summaries) for key in (ARROW_BYTES, "added-records"))
+        return lambda task: max(task.file.file_size_in_bytes, task.file.record_count * size // max(1, rows))
+
+    def in_groups(self, tasks: Sequence[FileScanTask]) -> list[list[FileScanTask]]:
+        """Divides files into groups that fit into memory."""
+        return list(ListPacker(FILE_BYTES, 1, False).pack(tasks, self.bytes_in_memory()))
+
+    def read(self, tasks: Sequence[FileScanTask], *columns: str) -> pa.Table:
+        """Returns the rows of files, by default with all columns."""
+        schema = self.table_metadata.schema().select(*columns) if columns else self.table_metadata.schema()
+        return ArrowScan(self.table_metadata, self._table.io, schema, AlwaysTrue()).to_table(tasks)
+
+    def write(self, rows: pa.Table) -> list[DataFile]:
+        """Writes files, which are not yet part of the table."""
+        files = _dataframe_to_data_files(self.table_metadata, rows, self._table.io, file_id(self._table))
+        return list(files) if len(rows) else []
+
+    def add(self, files: Iterable[DataFile], summary: Mapping[str, str]) -> None:
+        """Stages a snapshot with more files, or with none."""
+        self._snapshot(self._append_snapshot_producer(summary), (), files)
+
+    def replace(
+        self, old: Iterable[FileScanTask], new: Iterable[DataFile], summary: Mapping[str, str], *, same_rows: bool
+    ) -> None:
+        """Stages a snapshot with other files."""
+        producer = self.update_snapshot(summary).overwrite()
+        if same_rows:  # readers of changes skip the operation "replace", which pyiceberg does not offer
+            summarize = producer._summary
+            producer._summary = lambda more: Summary(Operation.REPLACE, **summarize(more).additional_properties)
+        self._snapshot(producer, old, new)
+
+    def _snapshot(self, producer: Any, old: Iterable[FileScanTask], new: Iterable[DataFile]) -> None:
+        producer.commit_uuid = file_id(self._table)
+        for task in old:
+            producer.delete_data_file(task.file)
+        for file in new:
+            producer.append_data_file(file)
+        producer.commit()
+
+    def send(self) -> None:
+        table, before = self._table, self._table.metadata
+        requirements = (*self._requirements, AssertTableUUID(uuid=before.table_uuid))
+        response = table.catalog.commit_table(table, requirements, self._updates)
+        table.refresh()  # in a folder, this also writes the version hint
+        if isinstance(table.catalog, MetastoreCatalog):  # a REST catalog does this itself
+            table.catalog._delete_old_metadata(table.io, before, response.metadata)

@@ -1,0 +1,286 @@
+"""Reads a topic, and commits its records to a table from time to time.
+
+The consumer group only shares out the partitions and shows the lag. Safety comes from `SinkTable.commit`, which refuses
+a sink that is out of date. That sink then drops its records, and reads on from the table's offsets.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import re
+import threading
+import time
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack, suppress
+from itertools import count
+from typing import Any, Final, Unpack
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyiceberg.catalog import Catalog
+
+from ...client import ConsumerRebalanceListener, TopicPartition
+from ...client.operations.reading import partitions_of
+from ...proto.errors import KafkaConfigurationError, KafkaError, OffsetOutOfRangeError
+from ...schemas.registry_client import RegistryError
+from ...schemas.schema import InvalidSchemaError
+from ..connection import Connection, ConnectionArguments
+from ..decoding import Decoder
+from . import SinkError
+from .catalog import NAMESPACE, may_pass, open_catalog
+from .columns import storable
+from .metrics import Progress
+from .table import SinkTable
+
+logger = logging.getLogger(__name__)
+
+COMMIT_BYTES: Final = 128 << 20
+_POLL_MS: Final = 200
+_FEW_ATTEMPTS: Final = 4
+_ATTEMPTS_UNTIL_END: Final = 20
+_NOT_DECODED: Final = "the value is not a JSON object and names no known schema; is the schema registry configured?"
+
+
+def sink(
+    topic: str,
+    catalog: str | os.PathLike[str] | Catalog,
+    *,
+    table: str | None = None,
+    upsert: bool | None = None,
+    every_s: float = 60,
+    until_end: bool = False,
+    upkeep: bool = True,
+    skip_missing: bool = False,
+    schema: Any = None,
+    prefix: str = "_",
+    metrics: int | str | None = None,
+    stop: threading.Event | None = None,
+    **arguments: Unpack[ConnectionArguments],
+) -> Progress:
+    """Copies a topic into an Iceberg table, each record exactly once, and returns what it has done.
+
+    The table has the columns of `scan`, which also describes `schema`, `prefix` and the arguments for the connection.
+
+    :param catalog: a local folder, or a catalog of pyiceberg
+    :param table: NAME or NAMESPACE.NAME. By default it is `default.TOPIC`, with underscores for dots and hyphens.
+    :param upsert: keep only the last record of each key, and no deleted key. None: if the topic is compacted.
+    :param every_s: the time between commits. It also commits when it holds 128 MB.
+    :param until_end: read all partitions without joining the group, and return when the table has all that exists now
+    :param upkeep: merge small files, expire old snapshots, and delete unused files
+    :param skip_missing: go on with a warning if records were deleted before they were read
+    :param metrics: serve metrics at HOST:PORT, or at this port of the loopback interface
+    :param stop: when it is set, the sink commits what it has read, and returns
+    :raises SinkError: records are missing, the table is from another topic, or it cannot be written
+    :raises KafkaError: the topic cannot be read
+    """
+    if not every_s > 0:
+        raise KafkaConfigurationError("the time between commits must be more than 0")
+    name = table or re.sub(r"\W", "_", topic)
+    progress = Progress(topic, name if "." in name else f"{NAMESPACE}.{name}")
+    with ExitStack() as stack:
+        if metrics is not None:
+            stack.enter_context(progress.served_at(metrics))
+        running = Sink(Connection(**arguments), progress, stop or threading.Event(), prefix, schema)
+        running.every_s, running.upkeep, running.skip_missing = every_s, upkeep, skip_missing
+        running.run(catalog, upsert, until_end)
+    return progress
+
+
+class Sink(ConsumerRebalanceListener):
+    """The state of one call of `sink`."""
+
+    every_s: float
+    upkeep: bool
+    skip_missing: bool
+
+    def __init__(self, connection: Connection, progress: Progress, stop: threading.Event, prefix: str, schema: Any):
+        self._connection, self._progress, self._stop = connection, progress, stop
+        self._topic, self._prefix, self._schema = progress.topic, prefix, schema
+        self._decoder: Decoder | None = None
+        self._errors: SinkTable | None = None
+        # The batches are exactly the records from `_begun` to `_reached`, which have the same partitions.
+        self._batches: list[pa.RecordBatch] = []
+        self._begun: dict[int, int] = {}
+        self._reached: dict[int, int] = {}
+        self._bytes, self._due_s = 0, 0.0
+        self._must_rewind, self._is_running = True, False
+
+    def run(self, catalog: str | os.PathLike[str] | Catalog, upsert: bool | None, until_end: bool) -> None:
+        with self._connection.source() as self._source:
+            names = partitions_of(self._source, [self._topic], [])
+            self._topic_id = self._source.topic_id(self._topic)
+            self._upsert = self._source.is_compacted(self._topic) if upsert is None else upsert
+            self._retrying(lambda: self._open(catalog, names), _FEW_ATTEMPTS)
+        # With a part of the UUID, sinks of tables that have the same name in two catalogs are in two groups.
+        group = f"klamm-sink-{self._progress.table}-{self._table.iceberg.metadata.table_uuid.hex[-8:]}"
+        logger.info("Writing %s to %s, in the group %s", self._topic, self._table.iceberg.location(), group)
+        with self._connection.source(group_id=group, listener=self) as self._source:
+            ends = self._source.end_offsets(names) if until_end else {}
+            self._source.assign(names) if until_end else self._source.subscribe([self._topic])
+            attempts = _ATTEMPTS_UNTIL_END if until_end else math.inf
+            self._due_s, self._is_running = time.monotonic() + self.every_s, True
+            try:
+                while not self._stop.is_set():
+                    if until_end and all(self._reached.get(name.partition, -1) >= end for name, end in ends.items()):
+                        self._retrying(self._commit, attempts)
+                        if not self._must_rewind:
+                            return
+                    self._retrying(self._step, attempts)
+                self._retrying(self._commit, _FEW_ATTEMPTS)
+            finally:
+                self._is_running = False
+
+    def _open(self, catalog: str | os.PathLike[str] | Catalog, names: list[TopicPartition]) -> None:
+        self._catalog = open_catalog(catalog)
+        self._table = self._table_named(self._progress.table, self._upsert)
+        if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
+            starts = self._source.beginning_offsets(names)
+            self._table.commit(None, {}, {name.partition: at for name, at in starts.items()})
+
+    def _table_named(self, name: str, upsert: bool) -> SinkTable:
+        return SinkTable(self._catalog, name, self._topic, self._topic_id, upsert=upsert, prefix=self._prefix)
+
+    def _retrying(self, action: Callable[[], None], attempts: float) -> None:
+        for attempt in count(1):
+            try:
+                action()
+            except Exception as error:
+                self._progress.failures += 1
+                is_ours = isinstance(error, KafkaError | RegistryError | InvalidSchemaError)
+                problem = str(error) if is_ours else f"{self._progress.table}: {type(error).__name__}: {error}"
+                passes = error.retriable if isinstance(error, KafkaError) else may_pass(error)
+                if not passes or attempt >= (_FEW_ATTEMPTS if self._stop.is_set() else attempts):
+                    if is_ours:
+                        raise
+                    raise SinkError(problem) from error
+                logger.warning("Trying again after a failure: %s", problem)
+                self._progress.problem = problem
+                time.sleep(0.1 * 2 ** min(attempt, 6))
+            else:
+                self._progress.problem = None
+                return
+
+    def on_partitions_revoked(self, revoked: set[TopicPartition]) -> None:
+        self._must_rewind = True
+        if self._is_running:
+            with suppress(Exception):  # the next step tries again, and deals with the error
+                self._commit()  # before the next owner looks at the table
+
+    def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
+        self._must_rewind = True
+        for name in assigned:  # only so that the current poll has a position; its records are dropped
+            self._source.seek(name, 0)
+
+    def _step(self) -> None:
+        if self._must_rewind or self._bytes >= COMMIT_BYTES or time.monotonic() >= self._due_s:
+            self._commit()
+        if self._must_rewind:
+            self._rewind()
+        try:
+            batch = self._source.poll_batch(min(_POLL_MS, 1000 * self.every_s))
+            if not self._must_rewind:
+                self._reached = {name.partition: self._source.position(name) for name in self._names(self._reached)}
+                if batch is not None:
+                    self._batches.append(batch)
+                    self._bytes += batch.nbytes
+        except Exception as error:
+            was_placed, self._must_rewind = not self._must_rewind, True
+            if not isinstance(error, OffsetOutOfRangeError):
+                raise
+            starts = self._source.beginning_offsets(self._names(self._reached)).items()
+            if was_placed and all(start <= self._reached[name.partition] for name, start in starts):
+                raise SinkError(f"{self._topic} has lost records that were already read: {error}") from error
+
+    def _rewind(self) -> None:
+        """Goes on from the table's offsets. A partition that is newer than the table begins at 0."""
+        self._check_topic()
+        names, stored = sorted(self._source.assignment()), self._table.offsets()
+        starts, ends = self._source.beginning_offsets(names), self._source.end_offsets(names)
+        begun, reached = {}, {}
+        for name in names:
+            at = begun[name.partition] = stored.get(name.partition, 0)
+            if at > ends[name]:
+                raise SinkError(
+                    f"the table is at offset {at} of {name}, which ends at {ends[name]}; choose another table"
+                )
+            if at < starts[name]:
+                missing = f"offsets {at} to {starts[name] - 1} of {name} were deleted before they reached the table"
+                if not self.skip_missing:
+                    raise SinkError(f"{missing}; to go on without them, use --skip-missing (skip_missing=True)")
+                logger.warning("Going on although %s", missing)
+            reached[name.partition] = max(at, starts[name])
+            self._source.seek(name, reached[name.partition])
+        self._begun, self._reached, self._must_rewind = begun, reached, False
+        self._report()
+
+    def _commit(self) -> None:
+        self._check_topic()
+        if moved := {partition: at for partition, at in self._reached.items() if at != self._begun[partition]}:
+            raw = pa.concat_batches(self._batches) if self._batches else None
+            rows, bad = (None, 0) if raw is None else self._rows_of(raw)
+            if self._table.commit(rows, self._begun, moved):
+                self._progress.commits += 1
+                self._progress.records += len(raw or ())
+                self._progress.bad_records += bad
+                logger.info("Committed %d records%s", len(raw or ()), f", {bad} of them bad" if bad else "")
+                self._begun = self._reached
+            else:
+                logger.info("Another sink was faster; going on from the table's offsets")
+                self._progress.refused_commits += 1
+                self._begun, self._reached, self._must_rewind = {}, {}, True
+            self._batches, self._bytes = [], 0
+        self._report()
+        if self.upkeep and 0 in self._begun:
+            try:
+                for table in filter(None, (self._table, self._errors)):
+                    table.maintain()
+            except Exception as error:  # noqa: BLE001 - the records are more important
+                self._progress.failures += 1
+                logger.warning("The upkeep has failed, and is tried again later: %s: %s", type(error).__name__, error)
+        self._due_s = time.monotonic() + self.every_s
+
+    def _rows_of(self, raw: pa.RecordBatch) -> tuple[pa.Table, int]:
+        """Returns the rows for the table, and how many records are bad. For upserts, it stores those first."""
+        prefix, error = self._prefix, f"{self._prefix}error"
+        decoder = self._decoder.extended_for(raw) if self._decoder else self._new_decoder(raw)
+        rows = storable(decoder.decode(raw), raw["_value"], prefix)
+        why = rows[error]
+        if decoder.schema.names[0] != f"{prefix}partition":  # it has found fields; otherwise it gets another chance
+            self._decoder = decoder
+        elif self._table.has_fields():
+            why = pc.coalesce(why, pc.if_else(raw["_value"].is_valid(), _NOT_DECODED, None))
+        if self._upsert:
+            why = pc.coalesce(why, pc.if_else(raw["_key"].is_null(), "an upsert needs a key", None))
+        rows, bad = rows.set_column(rows.column_names.index(error), error, why), len(why) - why.null_count
+        if not self._upsert:
+            return rows, bad
+        if bad:
+            columns = {prefix + name[1:]: raw[name] for name in raw.column_names}
+            columns |= {name: rows[name] for name in (f"{prefix}timestamp", error)}
+            self._errors = self._errors or self._table_named(f"{self._progress.table}_errors", upsert=False)
+            self._errors.commit(pa.table(columns).filter(why.is_valid()), {}, {})
+        return rows.append_column(f"{prefix}raw_key", raw["_key"]).filter(why.is_null()).drop_columns(error), bad
+
+    def _new_decoder(self, sample: pa.RecordBatch) -> Decoder:
+        registry = self._connection.registry()
+        return Decoder(self._topic, registry, schema=self._schema, prefix=self._prefix, on_error="keep", sample=sample)
+
+    def _check_topic(self) -> None:
+        if self._source.topic_id(self._topic) != self._topic_id:
+            raise SinkError(f"{self._topic} was deleted and created again; choose another table")
+
+    def _report(self) -> None:
+        """Copies the table's offsets to the group, where the console and `klamm groups` see them."""
+        names = self._source.assignment() & set(self._names(self._begun))
+        if names:
+            ends = self._source.end_offsets(names)
+            self._progress.lag = sum(ends[name] - self._begun[name.partition] for name in names)
+            try:
+                self._source.commit({name: self._begun[name.partition] for name in names})
+            except KafkaError as error:
+                logger.info("The group's offsets, which only show the lag, were not updated: %s", error)
+
+    def _names(self, partitions: Iterable[int]) -> list[TopicPartition]:
+        return [TopicPartition(self._topic, partition) for partition in partitions]

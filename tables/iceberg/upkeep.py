@@ -1,0 +1,167 @@
+"""Keeps a table fast: merges small files, expires old snapshots, and deletes the files that are no longer used.
+
+A file is deleted only if a sink of this table wrote it, which its name shows, and no snapshot uses it. Then it must
+either be from a snapshot whose expiry the catalog has confirmed, or so old that no commit can still be on its way.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from pyarrow.fs import FileSelector
+from pyiceberg.catalog import MetastoreCatalog
+from pyiceberg.exceptions import CommitFailedException
+from pyiceberg.io.pyarrow import PyArrowFileIO
+from pyiceberg.table import FileScanTask, Table
+from pyiceberg.table.snapshots import ancestors_of
+from pyiceberg.table.update import AssertRefSnapshotId, RemoveSnapshotsUpdate
+
+from .catalog import file_mark
+from .change import FILE_BYTES, Change, commit
+
+OFFSETS: Final = "klamm.offsets"
+"""In the summary of each snapshot that a sink writes."""
+SNAPSHOTS_KEPT: Final = "history.expire.min-snapshots-to-keep"
+_LAST_UPKEEP: Final = "klamm.upkeep.sequence-number"
+_SNAPSHOTS_BETWEEN: Final = 20
+_DAY_S: Final = 24 * 3600
+
+
+class _SameRefs(NamedTuple):
+    """Also notices a new tag or branch, which an expiry would remove. The REST protocol has no such requirement."""
+
+    refs: Mapping[str, Any]
+
+    def validate(self, metadata: Any) -> None:
+        if metadata.refs != self.refs:
+            raise CommitFailedException("a tag or a branch has changed")
+
+
+class Upkeep:
+    """It is safe beside other writers and other upkeep. `summary` returns the offsets of the table as last loaded."""
+
+    def __init__(self, table: Table, summary: Callable[[], Mapping[str, str]]) -> None:
+        self._table, self._summary = table, summary
+        self._contents: dict[str, Any] = {}  # of manifest lists and manifests, which never change
+        self._next_search_s = 0.0
+
+    def run_if_due(self) -> None:
+        table = self._table
+        if table.metadata.last_sequence_number < int(table.properties.get(_LAST_UPKEEP, 0)) + _SNAPSHOTS_BETWEEN:
+            return
+        try:
+            self._compact()
+        finally:  # pyiceberg cannot read every file of other tools, but the snapshots must not pile up
+            self._expire()
+        if self._may_delete() and time.time() > self._next_search_s:
+            self._next_search_s = time.time() + _DAY_S
+            self._delete_orphans()
+
+    def _compact(self) -> None:
+        reader = Change(self._table.refresh())
+        size, by_partition = reader.bytes_in_memory(), defaultdict(list)
+        for task in sorted(reader.files(), key=lambda task: task.file.record_count):
+            if size(task) < FILE_BYTES // 2:
+                by_partition[task.file.spec_id, task.file.partition].append(task)
+        groups = []
+        for tasks in by_partition.values():
+            # A file waits until as many rows have arrived as it has, so that a row is rewritten only a few times.
+            while tasks and tasks[-1].file.record_count > sum(task.file.record_count for task in tasks[:-1]):
+                tasks.pop()
+            groups += [group for group in reader.in_groups(tasks) if len(group) > 1]
+        old = [task for group in groups for task in group]
+        new = [file for group in groups for file in reader.write(reader.read(group))]
+
+        def prepare(change: Change) -> bool:
+            same_columns = self._table.schema() == reader.table_metadata.schema()
+            same_spec = self._table.spec() == reader.table_metadata.spec()
+            if unchanged := same_columns and same_spec and _states(old) <= _states(change.files()):
+                change.replace(old, new, self._summary(), same_rows=True)
+            return bool(unchanged)
+
+        if old:
+            commit(self._table, prepare)
+
+    def _expire(self) -> None:
+        expired: list[Any] = []
+
+        def prepare(change: Change) -> bool:
+            metadata = self._table.metadata
+            expired[:] = _expirable(metadata)
+            change.set_properties({_LAST_UPKEEP: str(metadata.last_sequence_number)})
+            if expired:
+                same = [
+                    AssertRefSnapshotId(ref=name, snapshot_id=ref.snapshot_id) for name, ref in metadata.refs.items()
+                ]
+                is_checked_here = isinstance(self._table.catalog, MetastoreCatalog)
+                change._requirements += (_SameRefs(metadata.refs),) if is_checked_here else tuple(same)
+                change._updates += (RemoveSnapshotsUpdate(snapshot_ids=[each.snapshot_id for each in expired]),)
+            return True
+
+        commit(self._table, prepare)
+        if self._may_delete():
+            candidates, used = self._files_of(expired), self._files_of(self._table.snapshots())
+            self._contents = {path: content for path, content in self._contents.items() if _name(path) in used}
+            self._delete(path for name, path in candidates.items() if name not in used)
+
+    def _delete_orphans(self) -> None:
+        """Deletes what killed sinks and refused commits have left."""
+        file_io, old = PyArrowFileIO(self._table.io.properties), []
+        scheme, host, folder = file_io.parse_location(location := self._table.location().rstrip("/"))
+        for part in ("data", "metadata"):
+            selector = FileSelector(f"{folder}/{part}", allow_not_found=True, recursive=True)
+            found = file_io.fs_by_scheme(scheme, host).get_file_info(selector)
+            old += [each.path for each in found if each.is_file and each.mtime.timestamp() < time.time() - 3 * _DAY_S]
+        used = self._files_of(self._table.refresh().snapshots())
+        self._delete(location + path.removeprefix(folder) for path in old if _name(path) not in used)
+
+    def _may_delete(self) -> bool:
+        """Iceberg's own tools keep to this property too. It is for tables that share files."""
+        return bool(self._table.properties.get("gc.enabled", "true").lower() == "true")
+
+    def _delete(self, paths: Iterable[str]) -> None:
+        mark = file_mark(self._table)
+        for path in paths:
+            if mark in _name(path):
+                with suppress(FileNotFoundError):
+                    self._table.io.delete(path)
+
+    def _files_of(self, snapshots: Iterable[Any]) -> dict[str, str]:
+        """Returns the paths of all files that the snapshots use, by their names, since paths have several spellings."""
+        contents, paths = self._contents, set()
+        manifests: dict[str, Any] = {}
+        for snapshot in snapshots:
+            if snapshot.manifest_list not in contents:
+                contents[snapshot.manifest_list] = snapshot.manifests(self._table.io)
+            manifests |= {each.manifest_path: each for each in contents[snapshot.manifest_list]}
+            paths.add(snapshot.manifest_list)
+        for path, manifest in manifests.items():
+            if path not in contents:
+                contents[path] = [entry.data_file.file_path for entry in manifest.fetch_manifest_entry(self._table.io)]
+            paths.update((path, *contents[path]))
+        return {_name(path): path for path in paths}
+
+
+def _expirable(metadata: Any) -> list[Any]:
+    """Returns the old snapshots of the main branch and of sinks, except those of tags and of other branches."""
+    history = list(ancestors_of(metadata.current_snapshot(), metadata))
+    oldest_kept = history[: max(1, int(metadata.properties.get(SNAPSHOTS_KEPT, 100)))][-1].sequence_number
+    of_main, kept = {each.snapshot_id for each in history}, {ref.snapshot_id for ref in metadata.refs.values()}
+    for name, ref in metadata.refs.items():
+        if name != "main" and ref.snapshot_ref_type == "branch":
+            kept |= {each.snapshot_id for each in ancestors_of(metadata.snapshot_by_id(ref.snapshot_id), metadata)}
+    old = [each for each in metadata.snapshots if each.sequence_number < oldest_kept and each.snapshot_id not in kept]
+    return [each for each in old if each.snapshot_id in of_main or (each.summary and each.summary[OFFSETS])]
+
+
+def _states(tasks: Iterable[FileScanTask]) -> set[tuple[str, ...]]:
+    """Returns each file together with the delete files that apply to it."""
+    return {(task.file.file_path, *sorted(each.file_path for each in task.delete_files)) for task in tasks}
+
+
+def _name(path: str) -> str:
+    return path.rpartition("/")[2]

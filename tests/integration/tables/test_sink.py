@@ -1,0 +1,226 @@
+"""Sinks beside a real broker. test_sink_table.py tests the table alone, and campaigns/sink.py kills sinks."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import signal
+import subprocess
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import chdir, suppress
+from json import dumps
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+from urllib.request import urlopen
+
+import polars
+import pytest
+import yaml
+from harness.free_ports import free_range
+from harness.iceberg import read_twice
+from harness.klamm_command import KLAMM, run_klamm
+from harness.samples import run_shell, sample
+from harness.waiting import wait_for
+from klamm.client import Admin, NewTopic, Producer, TopicPartition
+from klamm.deploy.local import LocalCluster
+from klamm.tables import sink
+from klamm.tables.iceberg import SinkError
+from klamm.tables.iceberg.catalog import FolderCatalog
+from klamm.tables.iceberg.sink import Sink
+
+pytestmark = pytest.mark.integration
+
+
+class Topic:
+    """`orders`, with two partitions, and a folder for its table."""
+
+    def __init__(self, cluster: LocalCluster, admin: Admin, producer: Producer, folder: Path) -> None:
+        self.admin, self.producer, self.lake = admin, producer, folder / "lake"
+        self.servers, self.kafka = cluster.bootstrap_servers, {"bootstrap.servers": cluster.kafka_bootstrap_servers}
+
+    def create(self, policy: str = "delete") -> None:
+        self.admin.create_topics([NewTopic("orders", 2, topic_configs={"cleanup.policy": policy})])
+
+    def send(self, *values: Any, partition: int = 0, key: bytes | None = None) -> None:
+        for value in values:
+            data = dumps(value).encode() if isinstance(value, dict) else value
+            self.producer.send("orders", data, key=key, partition=partition).get()
+
+    def sink(self, **options: Any) -> Any:
+        connection = {} if "kafka" in options else {"bootstrap_servers": self.servers}
+        return sink("orders", self.lake, **{"until_end": True, **connection, **options})
+
+    def read(self, *columns: str) -> list[tuple[Any, ...]]:
+        return read_twice(self.lake / "orders", *columns)
+
+    def group_offsets(self) -> list[int]:
+        uuid = FolderCatalog(self.lake).load_table("default.orders").metadata.table_uuid
+        found = self.admin.list_consumer_group_offsets(f"klamm-sink-default.orders-{uuid.hex[-8:]}")
+        return [found[name].offset for name in sorted(found)]
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[LocalCluster]:
+    with LocalCluster(1, 1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def topic(cluster: LocalCluster, tmp_path: Path) -> Iterator[Topic]:
+    servers = cluster.bootstrap_servers
+    with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
+        yield Topic(cluster, admin, producer, tmp_path)
+        admin.delete_topics(["orders"])
+
+
+def test_the_command_goes_on_where_the_table_ends_and_keeps_bad_records(topic: Topic) -> None:
+    topic.create()
+    command = "sink", "orders", str(topic.lake), "--exit-at-end", "--bootstrap-servers", topic.servers
+    for values in ([{"n": 1}], [b"no JSON"], [{"n": 2, "item": "tea"}, None]):
+        topic.send(*values)
+        done = run_klamm(*command, is_known=True)
+        assert done.returncode == 0, done.stderr
+        assert ("bad" in done.stdout) == (b"no JSON" in values)
+    rows = FolderCatalog(topic.lake).load_table("default.orders").scan().to_arrow().sort_by("_offset").to_pydict()
+    assert (rows["n"], rows["item"]) == ([1, None, 2, None], [None, None, "tea", None])
+    assert (rows["_value"], rows["_deleted"]) == ([None, b"no JSON", None, None], [False, False, False, True])
+    assert topic.group_offsets() == [4, 0]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("through", ["sdk", "kafka"])
+def test_missing_records_and_a_new_topic_stop_the_sink(topic: Topic, through: str) -> None:
+    topic.create()
+    options = {"kafka": topic.kafka} if through == "kafka" else {}
+    topic.send({"n": 0}, {"n": 1})
+    topic.admin.delete_records({TopicPartition("orders", 0): 1})  # before the first start, so nothing is missing
+    topic.sink(**options)
+    topic.send({"n": 2}, {"n": 3}, {"n": 4}, partition=1)
+    topic.admin.delete_records({TopicPartition("orders", 1): 2})
+    with pytest.raises(SinkError, match="offsets 0 to 1 of orders-1"):
+        topic.sink(**options)
+    topic.sink(skip_missing=True, **options)
+    assert topic.read("n") == [(1,), (4,)]
+    topic.admin.delete_topics(["orders"])
+    topic.create()
+    with pytest.raises(SinkError, match="created again"):
+        topic.sink(**options)
+
+
+@pytest.mark.full
+def test_bad_records_of_a_compacted_topic_leave_their_key_alone(topic: Topic) -> None:
+    topic.create("compact")
+    for key, values in {b"a": [{"n": 1}, {"n": 2}, b"no JSON"], b"b": [{"n": 3}], b"c": [{"n": 4}]}.items():
+        topic.send(*values, key=key)
+    assert topic.sink().bad_records == 1
+    topic.send(None, key=b"b")
+    topic.sink()
+    assert topic.read("_key", "n") == [(b"a", 2), (b"c", 4)]
+    assert read_twice(topic.lake / "orders_errors", "_key", "_value") == [(b"a", b"no JSON")]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("through", ["sdk", "kafka"])
+def test_two_sinks_share_the_partitions(topic: Topic, through: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def commit_or_fail(self: Sink) -> None:
+        if inspect.stack(0)[1].function == "on_partitions_revoked":
+            raise OSError("the catalog fails during a rebalance")
+        commit(self)
+
+    def all_have_written() -> bool:
+        for partition in (0, 1):
+            topic.send({"n": 1}, partition=partition)
+        sent.append(len(sent))
+        return not any(each.done() and each.result() for each in sinks.values()) and all(map(has_written, sinks))
+
+    def has_written(port: int) -> bool:
+        with suppress(OSError), urlopen(f"http://127.0.0.1:{port}/metrics?name[]=klamm_sink_records_total") as page:
+            return int(page.read().split()[-1]) > 0
+        return False
+
+    topic.create()
+    commit, stop = Sink._commit, threading.Event()
+    monkeypatch.setattr(Sink, "_commit", commit_or_fail)
+    options: Any = {"heartbeat_interval_ms": 100}
+    if through == "kafka":
+        options = {"kafka": topic.kafka | {"heartbeat.interval.ms": 100}}
+    sent: list[int] = []
+    sinks: dict[int, Any] = {}
+    with ThreadPoolExecutor() as threads:
+        try:
+            for _ in range(2):
+                port = free_range(1)
+                sinks[port] = threads.submit(
+                    topic.sink, until_end=False, every_s=0.5, stop=stop, metrics=port, **options
+                )
+                wait_for(all_have_written, timeout_s=60)
+            wait_for(lambda: topic.group_offsets() == [len(sent)] * 2, timeout_s=60)
+        finally:
+            stop.set()
+    assert sum(each.result().records for each in sinks.values()) == 2 * len(sent)
+    assert topic.read("_partition", "_offset") == [(partition, offset) for partition in (0, 1) for offset in sent]
+
+
+@pytest.mark.full
+def test_the_samples_of_the_page_and_a_clean_stop(topic: Topic, tmp_path: Path) -> None:
+    topic.create()
+    topic.send({"n": 1})
+    variables = {"KLAMM_BOOTSTRAP_SERVERS": topic.servers}
+    command = [KLAMM, *sample("sink-command").split()[1:]]
+    with subprocess.Popen(command, cwd=tmp_path, env=os.environ | variables) as process:
+        try:
+            wait_for(lambda: (topic.lake / "orders" / "metadata" / "version-hint.text").exists(), timeout_s=60)
+            wait_for(lambda: topic.group_offsets() == [0, 0], timeout_s=60)
+        finally:
+            process.send_signal(signal.SIGTERM)
+    assert process.returncode == 0
+    with patch.dict(os.environ, variables), chdir(tmp_path):
+        exec(sample("sink-python"), {})
+    assert topic.read("n") == [(1,)]
+    assert yaml.safe_load(sample("sink-catalog"))["catalog"]["lake"]["uri"]
+
+
+@pytest.mark.full
+def test_a_sink_that_is_stopped_commits_what_it_has_read(topic: Topic, monkeypatch: pytest.MonkeyPatch) -> None:
+    def step_and_stop(self: Sink) -> None:
+        step(self)
+        if self._batches:
+            stop.set()
+
+    topic.create()
+    topic.send({"n": 1})
+    step, stop = Sink._step, threading.Event()
+    monkeypatch.setattr(Sink, "_step", step_and_stop)
+    assert topic.sink(until_end=False, every_s=3600, stop=stop).records == 1
+
+
+@pytest.mark.full
+def test_the_command_takes_a_named_catalog_and_the_settings_of_confluent_kafka(topic: Topic, tmp_path: Path) -> None:
+    topic.create()
+    topic.send({"n": 1})
+    catalog = {"uri": f"sqlite:///{tmp_path}/named.db", "warehouse": f"file://{tmp_path}"}
+    (tmp_path / ".pyiceberg.yaml").write_text(yaml.safe_dump({"catalog": {"lake": catalog}}))
+    (tmp_path / "kafka").write_text(f"bootstrap.servers={topic.kafka['bootstrap.servers']}\n")
+    command = "klamm sink orders --catalog lake --table shop.orders --kafka-config kafka --prefix kafka_ --exit-at-end"
+    run_shell(command, tmp_path, {"PYICEBERG_HOME": str(tmp_path)})
+    [file] = (tmp_path / "shop" / "orders").rglob("*.parquet")
+    assert polars.read_parquet(file).select("kafka_offset", "n").rows() == [(0, 1)]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        (["order", "lake"], "does not exist"),
+        (["orders"], "either a folder"),
+        (["orders", "s3://lake"], "needs a catalog"),
+        (["orders", "--catalog", "nowhere"], "nowhere"),
+        (["orders", "lake", "--metrics", "x"], "host:port"),
+    ],
+)
+def test_mistakes_get_a_message(topic: Topic, tmp_path: Path, arguments: list[str], problem: str) -> None:
+    topic.create()
+    done = run_klamm("sink", *arguments, "--bootstrap-servers", topic.servers, folder=tmp_path, is_known=True)
+    assert done.returncode and problem in done.stderr
