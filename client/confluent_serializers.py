@@ -42,13 +42,13 @@ class ContextCalls:
         """Returns the record with its key and value deserialized."""
         topic, headers = record.topic, list(record.headers)
         key = self._key(record.key, topic, headers)
-        return record._replace(key=key, value=self._value(record.value, topic, headers))
+        return record._with(key, self._value(record.value, topic, headers))
 
     async def deserialize_async(self, record: ConsumerRecord) -> ConsumerRecord:
         """Like `deserialize`, and awaits what can be awaited."""
         topic, headers = record.topic, list(record.headers)
         key = await _result(self._key(record.key, topic, headers))
-        return record._replace(key=key, value=await _result(self._value(record.value, topic, headers)))
+        return record._with(key, await _result(self._value(record.value, topic, headers)))
 
 
 def context_calls(for_key: Any, for_value: Any) -> ContextCalls | None:

@@ -11,28 +11,11 @@ from uuid import UUID
 
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
+from .consumer_record import ConsumerRecord as ConsumerRecord
 
 Headers = Sequence[tuple[str, bytes | None]]
 Partition = TopicPartition | tuple[str, int]
 """How users can name a partition."""
-
-
-class ConsumerRecord(NamedTuple):
-    """A record, as a consumer returns it. `leader_epoch` is that of its batch. `checksum` is always None."""
-
-    topic: str
-    partition: int
-    leader_epoch: int | None
-    offset: int
-    timestamp: int
-    timestamp_type: int  # 0: set by the producer (CreateTime), 1: by the broker (LogAppendTime), -1: unknown
-    key: Any
-    value: Any
-    headers: list[tuple[str, bytes | None]]
-    checksum: None
-    serialized_key_size: int  # -1: no key
-    serialized_value_size: int  # -1: no value
-    serialized_header_size: int  # -1: no headers
 
 
 class LostJob(NamedTuple):

@@ -65,7 +65,7 @@ class RawReader(CursorReader):
                 write_i64_le(self._timestamps, cursor.timestamp)
                 self._keys.append(cursor.key)
                 self._values.append(cursor.value)
-                for name, content in cursor.headers:
+                for name, content in cursor.headers or ():
                     self._header_names.append(name.encode())
                     self._header_values.append(content)
                 write_i32_le(self._header_ends, self._header_names.count)

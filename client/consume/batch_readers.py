@@ -11,14 +11,12 @@ from ...proto.records import codec
 from ...proto.records.batch import HEADER_SIZE, LOG_APPEND_TIME_FLAG, RecordBatchHeader
 from ...proto.records.compression import decompress
 from ...proto.records.cursor import RecordCursor
-from ..structs import ConsumerRecord
+from ..consumer_record import ConsumerRecord
 from .positions import OpenBatch, PartitionPosition
 
 _POLL_BYTES_MAX: Final = 64 * 1024 * 1024
 """A poll opens no further batch once it has decompressed this many bytes. Small fetches can expand to gigabytes."""
 _ERRORS: Final[tuple[type[Exception], ...]] = (KafkaError, *codec.decode_errors())
-_RECORD: Final[Any] = ConsumerRecord
-_new_record: Final[Any] = tuple.__new__
 
 
 class CursorReader:
@@ -52,7 +50,7 @@ class CursorReader:
             if cursor.offset < first:
                 continue
             key, value = cursor.key, cursor.value
-            fields = (
+            made = ConsumerRecord(
                 topic,
                 partition,
                 leader_epoch,
@@ -67,7 +65,7 @@ class CursorReader:
                 -1 if value is None else len(value),
                 cursor.headers_size,
             )
-            found.append(_new_record(_RECORD, fields))
+            found.append(made)
             if len(found) >= records_max:
                 return False
         return True
@@ -89,7 +87,7 @@ class CodecReader(CursorReader):
             if offset < first:
                 continue
             key, value, headers = record.key, record.value, record.headers
-            fields = (
+            made = ConsumerRecord(
                 topic,
                 partition,
                 leader_epoch,
@@ -104,13 +102,13 @@ class CodecReader(CursorReader):
                 -1 if value is None else len(value),
                 _headers_size(headers) if headers else -1,
             )
-            found.append(_new_record(_RECORD, fields))
+            found.append(made)
             if len(found) >= records_max:
                 return False
         return True
 
 
-def _shared_fields(batch: OpenBatch) -> tuple[object, object, object, object]:
+def _shared_fields(batch: OpenBatch) -> tuple[str, int, int | None, int]:
     topic, partition = batch.topic_partition
     return topic, partition, batch.leader_epoch, 1 if batch.header.attributes & LOG_APPEND_TIME_FLAG else 0
 

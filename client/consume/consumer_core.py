@@ -334,7 +334,7 @@ class ConsumerCore:
     def _deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
         for_key, for_value = self.config.key_deserializer, self.config.value_deserializer
         key = record.key if for_key is None else for_key(record.key)
-        return record._replace(key=key, value=record.value if for_value is None else for_value(record.value))
+        return record._with(key, record.value if for_value is None else for_value(record.value))
 
     def _read_first(self, topic_partition: TopicPartition, offset: int) -> None:
         with self.lock:  # the other partitions keep their order

@@ -25,7 +25,7 @@ class RecordCursor:
         self.timestamp: i64 = 0
         self.key: bytes | None = None
         self.value: bytes | None = None
-        self.headers: list[tuple[str, bytes | None]] = []
+        self.headers: list[tuple[str, bytes | None]] | None = None  # if it has any
         self.headers_size = -1  # the bytes of all names and values; -1 without headers
         self._header: Final = header
         self._left: i64 = header.record_count
@@ -52,7 +52,7 @@ class RecordCursor:
         self.offset = header.base_offset + self._varint()
         self.key = self._bytes()
         self.value = self._bytes()
-        self.headers, self.headers_size = [], -1
+        self.headers, self.headers_size = None, -1
         if count := self._varint():
             self._read_headers(count)
         if self._position != end:
@@ -63,7 +63,7 @@ class RecordCursor:
     def _read_headers(self, count: i64) -> None:
         if count < 0:
             raise CorruptRecordError(f"a record has {count} headers")
-        self.headers_size = 0
+        self.headers, self.headers_size = [], 0
         for _ in range(count):
             name = self._bytes()
             if name is None:

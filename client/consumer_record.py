@@ -1,0 +1,111 @@
+"""The record that consumers return. The compiled build makes one several times faster than a named tuple. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, ClassVar, Final
+
+_FIELDS: Final = (
+    *("topic", "partition", "leader_epoch", "offset", "timestamp", "timestamp_type", "key", "value", "headers"),
+    *("checksum", "serialized_key_size", "serialized_value_size", "serialized_header_size"),
+)
+
+
+class ConsumerRecord:
+    """A record, as a consumer returns it. It has kafka-python's fields, and can be used like its named tuple.
+
+    `leader_epoch` is that of its batch. `timestamp_type` is 0 if the producer has set the time (CreateTime), 1 if the
+    broker has (LogAppendTime), and -1 if that is unknown. A size is -1 if the record has no such part. `checksum` is
+    always None.
+    """
+
+    _fields: ClassVar[tuple[str, ...]] = _FIELDS
+
+    def __init__(
+        self,
+        topic: str,
+        partition: int,
+        leader_epoch: int | None,
+        offset: int,
+        timestamp: int,
+        timestamp_type: int,
+        key: Any,
+        value: Any,
+        headers: list[tuple[str, bytes | None]] | None,
+        checksum: None,
+        serialized_key_size: int,
+        serialized_value_size: int,
+        serialized_header_size: int,
+    ) -> None:
+        self.topic: Final = topic
+        self.partition: Final = partition
+        self.leader_epoch: Final = leader_epoch
+        self.offset: Final = offset
+        self.timestamp: Final = timestamp
+        self.timestamp_type: Final = timestamp_type
+        self.key: Final = key
+        self.value: Final = value
+        self._headers = headers
+        self.checksum: Final = checksum
+        self.serialized_key_size: Final = serialized_key_size
+        self.serialized_value_size: Final = serialized_value_size
+        self.serialized_header_size: Final = serialized_header_size
+
+    @property
+    def headers(self) -> list[tuple[str, bytes | None]]:
+        """The names and values, in their order. A name can occur several times."""
+        if self._headers is None:  # most records have none, and nobody asks for them
+            self._headers = []
+        return self._headers
+
+    def _values(self) -> tuple[Any, ...]:
+        place = self.topic, self.partition, self.leader_epoch, self.offset, self.timestamp, self.timestamp_type
+        sizes = self.serialized_key_size, self.serialized_value_size, self.serialized_header_size
+        return (*place, self.key, self.value, self.headers, self.checksum, *sizes)
+
+    def _asdict(self) -> dict[str, Any]:
+        return dict(zip(_FIELDS, self._values(), strict=True))
+
+    def _replace(self, **changes: Any) -> ConsumerRecord:
+        return ConsumerRecord(**(self._asdict() | changes))
+
+    def _with(self, key: Any, value: Any) -> ConsumerRecord:
+        """A faster `_replace`, for deserializers."""
+        return ConsumerRecord(
+            self.topic, self.partition, self.leader_epoch, self.offset, self.timestamp, self.timestamp_type, key, value,
+            self._headers, None, self.serialized_key_size, self.serialized_value_size, self.serialized_header_size,
+        )  # fmt: skip
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self._values())
+
+    def __len__(self) -> int:
+        return len(_FIELDS)
+
+    def __getitem__(self, index: int | slice) -> Any:
+        return self._values()[index]
+
+    def __eq__(self, other: object) -> bool:
+        return bool(self._values() == _as_tuple(other))
+
+    def __lt__(self, other: Any) -> bool:
+        return bool(self._values() < _as_tuple(other))
+
+    def __le__(self, other: Any) -> bool:
+        return bool(self._values() <= _as_tuple(other))
+
+    def __gt__(self, other: Any) -> bool:
+        return bool(self._values() > _as_tuple(other))
+
+    def __ge__(self, other: Any) -> bool:
+        return bool(self._values() >= _as_tuple(other))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return ConsumerRecord, self._values()
+
+    def __repr__(self) -> str:
+        return f"ConsumerRecord({', '.join(f'{name}={value!r}' for name, value in self._asdict().items())})"
+
+
+def _as_tuple(other: Any) -> Any:
+    return other._values() if isinstance(other, ConsumerRecord) else other
