@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 from typing import Any, Final, Literal, Unpack
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..client.arguments import FOR_ANY_RECORD
+from ..client.consume.collector import without_collector
 from ..client.producer import Producer
 from ..proto.errors import KafkaError
 from ..schemas import wire_format
@@ -75,7 +77,7 @@ def write(
             stack.enter_context(producer.transaction())
         try:
             for rows in _slices(reader):
-                _send(producer, topic, records.of(rows, count), count)
+                without_collector(partial(_send, producer, topic, records, rows, count))
                 count += len(rows)
         except Exception as error:
             error.add_note("No row was committed." if transactional_id else f"Rows written before that: {count}.")
@@ -83,11 +85,11 @@ def write(
     return count
 
 
-def _send(producer: Any, topic: str, records: Iterator[tuple[Any, ...]], first: int) -> None:
+def _send(producer: Any, topic: str, records: _Records, rows: pa.RecordBatch, first: int) -> None:
     """Returns when all records are acknowledged."""
     sent: list[Any] = []
     try:
-        sent.extend(producer.send(topic, *record) for record in records)
+        sent.extend(producer.send(topic, *record) for record in records.of(rows, first))
         producer.flush()
         for index, future in enumerate(sent):
             if future.exception is not None:
