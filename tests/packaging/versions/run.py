@@ -45,6 +45,8 @@ EXTRA_TESTS: Final = (
     "tests/unit/schemas/avro/test_records.py",
     "tests/unit/schemas/json_schema/test_records.py",
     "tests/unit/schemas/test_protobuf_texts.py",
+    # It compares with fastavro, whose lowest version refuses some of the generated schemas.
+    "--deselect=tests/unit/tables/formats/test_avro.py::test_generated_records_are_those_of_fastavro",
     "tests/unit/tables/formats",
     "tests/unit/tables/test_decoding.py",
 )
