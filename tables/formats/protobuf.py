@@ -140,6 +140,15 @@ def _classes(*files: FileDescriptorProto) -> dict[str, Any]:
     return {name: message_factory.GetMessageClass(messages[name]) for name in ("M0", "Batch", "Frames")}
 
 
+def _is_packed(field: Any) -> bool:
+    if hasattr(field, "is_packed"):  # since protobuf 5
+        return bool(field.is_packed)
+    if not is_repeated(field) or field.cpp_type in (field.CPPTYPE_STRING, field.CPPTYPE_MESSAGE):
+        return False
+    options, file = field.GetOptions(), FileDescriptorProto.FromString(field.file.serialized_pb)
+    return bool(options.packed if options.HasField("packed") else file.syntax == "proto3")
+
+
 def _as_dict(message: Any) -> dict[str, Any]:
     row = {}
     for field, value in message.ListFields():
@@ -172,7 +181,7 @@ class _Builder:
             added = plain.field.add(name=f"f{field.number}", number=field.number, label=label, type=field.type)
             if field.containing_oneof in oneofs:
                 added.oneof_index = oneofs.index(field.containing_oneof)
-            if field.is_packed:
+            if _is_packed(field):
                 added.options.packed = True
             part = self._single(field, added, f"{path}.{name}", (*outer, message))
             parts[name] = _repeated(part, f"{path}.{name}", is_map(field)) if is_repeated(field) else part

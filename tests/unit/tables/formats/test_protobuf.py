@@ -212,9 +212,9 @@ SMALL = schema_of("""
 
 def test_a_record_with_a_changed_byte_is_refused_or_read_as_google_reads_it():
     message_class = class_of(SMALL)
-    intact = message_class(
-        id=1, name="ü", counts=[1, 2], at={"seconds": 5}, next={"id": 3}, parts={"a": {"size": 1}}, e=1
-    ).SerializeToString()
+    message = message_class(id=1, name="ü", counts=[1, 2], at={"seconds": 5}, next={"id": 3}, e=1)
+    message.parts["a"].size = 1
+    intact = message.SerializeToString()
     damaged = [
         intact[:at] + each + intact[at + 1 :] for at in range(len(intact)) for each in (b"", b"\0", b"\x08", b"\xff")
     ]
