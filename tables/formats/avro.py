@@ -25,7 +25,7 @@ from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, show
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from . import ALIASES
 from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts, varint
-from .casts import cast, unpacked
+from .casts import LISTS, cast, fields_of, has_repeated_keys, lists_of, require, taken, unpacked
 
 _DEPTHS: Final = (50, 12, 6, 2)
 """Deeper levels are JSON text, as Arrow passes at most 64 to other libraries. Named types that use each other can make
@@ -54,7 +54,6 @@ _WIDER: Final = (
     | {pa.date64(): pa.date32(), pa.time32("s"): pa.time32("ms"), pa.time64("ns"): pa.time64("us")}
     | {pa.month_day_nano_interval(): pa.duration("us")}
 )
-_LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
 
 
 def columns(schema: Schema, message: Sequence[int] = (0,)) -> _Column:
@@ -182,8 +181,10 @@ def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
     except (ValueError, IndexError, OverflowError):
         raise InvalidRecordError(f"{column.path} is not a valid {notation(column.schema) or column.kind}") from None
     lists = pa.ListArray.from_arrays(offsets, arrays[0])
-    _check_keys(column, lists, arrays[0])
-    return pa.MapArray.from_arrays(offsets, *arrays) if column.kind == "map" else lists
+    if column.kind == "array":
+        return lists
+    require(not has_repeated_keys(lists, arrays[0]), f"{column.path} has a key twice")
+    return pa.MapArray.from_arrays(offsets, *arrays)
 
 
 def _union_array(column: _Column, notes: pa.Array, arrays: list[pa.Array]) -> pa.Array:
@@ -224,14 +225,6 @@ def _validated(values: pa.Array) -> pa.Array:
     return values
 
 
-def _check_keys(column: _Column, lists: pa.Array, keys: pa.Array) -> None:
-    """Most readers would drop one of two values with the same key, and DuckDB would refuse the whole batch."""
-    if column.kind == "map" and len(keys):
-        numbers = unpacked(keys, pa.string()).dictionary_encode().indices
-        if len(pc.add(pc.multiply(pc.list_parent_indices(lists), len(keys)), numbers).unique()) < len(keys):
-            raise InvalidRecordError(f"{column.path} has a key twice")
-
-
 def _encode_scalars(column: _Column, values: pa.Array) -> list[bytes]:
     schema, kind = column.schema, column.kind
     if notation(schema) in ("decimal", "uuid"):
@@ -254,9 +247,8 @@ def _encode_scalars(column: _Column, values: pa.Array) -> list[bytes]:
 
 def _encode_records(column: _Column, values: pa.Array) -> list[bytes]:
     """A missing field gets its default, or null if it has none."""
-    given = {} if values.type == column.type == pa.bool_() and not values.false_count else _fields(values)
-    if unknown := given.keys() - column.schema.fields.keys():
-        raise InvalidRecordError(f"{column.path} has no field {min(unknown)!r}")
+    is_empty = values.type == column.type == pa.bool_() and not values.false_count
+    given = {} if is_empty else fields_of(values, column.schema.fields, column.path)
     parts = [[b""] * len(values)]
     for (name, field), child in zip(column.schema.fields.items(), column.children, strict=True):
         if name in given or field.default is NO_DEFAULT:
@@ -267,16 +259,10 @@ def _encode_records(column: _Column, values: pa.Array) -> list[bytes]:
 
 
 def _encode_lists(column: _Column, values: pa.Array) -> list[bytes]:
-    """A map may also be given as a list of structs, each with a key and a value."""
-    values = values.cast(pa.list_(values.type.field(0))) if pa.types.is_map(values.type) else values
-    if type(values.type) not in _LISTS:
-        raise ValueError
-    if not len(flat := values.flatten()):
-        return [b"\0"] * len(values)
-    arrays = list(_fields(flat).values()) if column.kind == "map" else [flat]
+    lists = lists_of(values, column.path, is_map=column.kind == "map")
+    arrays = lists.values.flatten() if column.kind == "map" else [lists.values]
     parts = [child.encode(each) for child, each in zip(column.children, arrays, strict=True)]
-    _check_keys(column, values, arrays[0])
-    items, sizes = map(b"".join, zip(*parts, strict=True)), values.value_lengths().to_pylist()
+    items, sizes = map(b"".join, zip(*parts, strict=True)), lists.value_lengths().to_pylist()
     return [b"".join((varint(size), *islice(items, size), b"\0")) if size else b"\0" for size in sizes]
 
 
@@ -284,7 +270,8 @@ def _encode_unions(column: _Column, values: pa.Array) -> list[bytes]:
     if values.null_count == len(values):
         return _encode_branches(column, {}, len(values))
     if len(column.branches) > 1 and pa.types.is_struct(values.type) and {*values.type.names} <= {*column.type.names}:
-        given = {column.branches[column.type.get_field_index(name)]: each for name, each in _fields(values).items()}
+        fields = fields_of(values, column.type.names, column.path)
+        given = {column.branches[column.type.get_field_index(name)]: each for name, each in fields.items()}
         return _encode_branches(column, given, len(values))
     errors = []  # any other column goes into one branch that takes it, preferably one of the same type
     for index in sorted(column.branches, key=lambda index: column.children[index].type != values.type):
@@ -300,9 +287,8 @@ def _encode_branches(column: _Column, given: dict[int, pa.Array], count: int) ->
     encoded = [null] * count
     for index, each in given.items():
         values = unpacked(each, column.children[index].type)
-        rows, tag = pc.indices_nonzero(values.is_valid()).cast(pa.int32()), varint(index)
-        if len(rows) < count:  # `take` and `filter` refuse the string_view that polars uses
-            values = pa.ListViewArray.from_arrays(rows, pa.repeat(1, len(rows)), values).flatten()
+        rows, tag = pc.indices_nonzero(values.is_valid()), varint(index)
+        values = taken(values, rows) if values.null_count else values
         for row, item in zip(rows.to_pylist(), column.children[index].encode(values), strict=True):
             if encoded[row] != null:
                 raise InvalidRecordError(f"{column.path} has values for two branches")
@@ -315,12 +301,6 @@ def _encode_branches(column: _Column, given: dict[int, pa.Array], count: int) ->
 _ENCODERS: Final = {"record": _encode_records, "array": _encode_lists, "map": _encode_lists, "union": _encode_unions}
 
 
-def _fields(values: pa.Array) -> dict[str, pa.Array]:
-    if not pa.types.is_struct(values.type) or len(set(values.type.names)) < values.type.num_fields:
-        raise ValueError
-    return dict(zip(values.type.names, values.flatten(), strict=True))
-
-
 def _avro_type(arrow_type: pa.DataType, path: str) -> Any:
     if pa.types.is_dictionary(arrow_type):
         return _avro_type(arrow_type.value_type, path)
@@ -331,7 +311,7 @@ def _avro_type(arrow_type: pa.DataType, path: str) -> Any:
         return {"type": "record", "name": name, "fields": list(_avro_fields(arrow_type, path))}
     if pa.types.is_map(arrow_type) and _avro_type(arrow_type.key_type, path) == "string":
         return {"type": "map", "values": _optional(arrow_type.item_field, f"{path}.value")}
-    if type(arrow_type) in _LISTS:
+    if isinstance(arrow_type, LISTS):
         return {"type": "array", "items": _optional(arrow_type.value_field, f"{path}.item")}
     if pa.types.is_fixed_size_binary(arrow_type):
         return {"type": "fixed", "name": name, "size": arrow_type.byte_width}

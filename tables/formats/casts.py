@@ -1,13 +1,17 @@
-"""Casts a frame's columns to the types of a schema, and refuses any cast that would change a value."""
+"""Takes a frame's columns apart and casts them, for all formats. It refuses any cast that would change a value."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Container
+from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...schemas.schema import InvalidRecordError
+
+LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
 
 
 def unpacked(values: pa.Array, wanted: pa.DataType) -> pa.Array:
@@ -19,6 +23,43 @@ def unpacked(values: pa.Array, wanted: pa.DataType) -> pa.Array:
         is_view = pa.types.is_string_view(values.type.value_type)
         values = (values.dictionary.cast(pa.large_string()) if is_view else values.dictionary).take(values.indices)
     return pa.nulls(len(values), wanted) if values.null_count == len(values) else values
+
+
+def taken(values: pa.Array, rows: pa.Array) -> pa.Array:
+    """Like `take`, which refuses the string views that polars uses."""
+    return pa.ListViewArray.from_arrays(rows.cast(pa.int32()), pa.repeat(1, len(rows)), values).flatten()
+
+
+def fields_of(values: pa.Array, known: Container[str], path: str) -> dict[str, pa.Array]:
+    """Returns the fields of a struct. :raises InvalidRecordError: one is not among the `known` names"""
+    require(pa.types.is_struct(values.type), f"{path} must be a struct, not {values.type}")
+    fields = dict(zip(values.type.names, values.flatten(), strict=True))
+    require(len(fields) == values.type.num_fields, f"{path} has two fields with the same name")
+    for name in fields:
+        require(name in known, f"{path}.{name} is not in the schema")
+    return fields
+
+
+def lists_of(values: pa.Array, path: str, *, is_map: bool) -> pa.ListArray:
+    """Returns plain lists whose `values` are just their items. A map may be given as a list of structs."""
+    values = values.view(pa.list_(values.type.field(0))) if pa.types.is_map(values.type) else values
+    require(isinstance(values.type, LISTS), f"{path} must be a {'map' if is_map else 'list'}, not {values.type}")
+    items, lengths = values.flatten(), pc.list_value_length(values).fill_null(0).cast(pa.int32())
+    offsets = pc.cumulative_sum_checked(pa.concat_arrays([pa.array([0], pa.int32()), lengths]))
+    if is_map:
+        items = items if len(items) else pa.nulls(0, pa.struct({"key": pa.string(), "value": pa.null()}))
+        is_pair = pa.types.is_struct(items.type) and items.type.num_fields == 2
+        require(is_pair and not items.flatten()[0].null_count, f"{path} must have pairs of a key and a value")
+        items = pa.StructArray.from_arrays(items.flatten(), ["key", "value"])
+    lists = pa.ListArray.from_arrays(offsets, items, mask=values.is_null())
+    require(not (is_map and has_repeated_keys(lists, items.field(0))), f"{path} has a key twice")
+    return lists
+
+
+def has_repeated_keys(maps: pa.ListArray, keys: pa.Array) -> bool:
+    """Most readers would drop one of two values with the same key, and DuckDB would refuse the whole batch."""
+    numbers = unpacked(keys, pa.string()).dictionary_encode().indices
+    return len(pc.add(pc.multiply(pc.list_parent_indices(maps), len(keys)), numbers).unique()) < len(keys)
 
 
 def family(kind: pa.DataType) -> str:
@@ -42,16 +83,27 @@ def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:
         micros = [each and each.days * 86_400_000_000 + each.nanoseconds // 1000 for each in spans]
         values = cast(pa.array(micros, pa.decimal128(38)), pa.int64(), path).view(pa.duration("us"))
     is_decimal_text = pa.types.is_decimal(values.type) and kind == pa.string()
-    require(is_decimal_text or family(values.type) == family(kind), f"{path} must be {kind}, not {values.type}")
+    is_day = {family(values.type), family(kind)} == {"date", "local timestamp"}  # pandas has dates as timestamps
+    is_related = is_decimal_text or is_day or family(values.type) == family(kind)
+    require(is_related, f"{path} must be {kind}, not {values.type}")
     try:
-        result = values.cast(kind)
-        if pa.types.is_floating(kind) or pa.types.is_floating(values.type):  # here, Arrow's safe cast still rounds
-            values = values.cast(pa.float32()) if pa.types.is_float16(values.type) else values
-            is_rounded = pc.and_(pc.not_equal(result.cast(values.type), values), pc.equal(values, values))  # not NaN
+        values = values.cast(pa.float32()) if pa.types.is_float16(values.type) else values
+        result = _nearest(values, kind)
+        if is_day or pa.types.is_floating(kind) or pa.types.is_floating(values.type):  # Arrow's safe cast rounds these
+            is_rounded = pc.and_(
+                pc.not_equal(_nearest(result, values.type), values), pc.equal(values, values)
+            )  # no NaN
             require(not is_rounded.true_count, path)
     except (pa.ArrowException, InvalidRecordError):
         raise InvalidRecordError(f"{path} has a value that would change as {kind}") from None
     return result
+
+
+def _nearest(values: pa.Array, kind: pa.DataType) -> pa.Array:
+    """Arrow's direct cast between decimals and floats does not give the nearest number."""
+    pair = (values.type, kind)
+    is_inexact = any(map(pa.types.is_decimal, pair)) and any(map(pa.types.is_floating, pair))
+    return (values.cast(pa.string()) if is_inexact else values).cast(kind)
 
 
 def require(condition: object, problem: str) -> None:

@@ -21,7 +21,8 @@ from ...schemas.json_schema.document import Document
 from ...schemas.json_schema.graph import load
 from ...schemas.json_schema.records import JsonCodec
 from ...schemas.schema import InvalidRecordError, Schema, SchemaType
-from .json_types import BAD_NAME, DEPTH_MAX, LISTS, STRINGS, TEXT, Part, are_column_names, json_schema_of, root_part
+from .casts import cast, family, fields_of, lists_of, require, unpacked
+from .json_types import BAD_NAME, DEPTH_MAX, TEXT, Part, are_column_names, json_schema_of, root_part
 
 _EXTRA: Final = "_extra"
 """The field for all properties that an open schema allows but does not name, as JSON text."""
@@ -249,16 +250,7 @@ def _finish(array: pa.Array, part: Part, *, is_fast: bool) -> pa.Array:
     try:  # RFC 3339 also allows small letters, and any number of digits
         return pc.replace_substring_regex(pc.ascii_upper(array), r"(\.\d{6})\d+", r"\1").cast(part.type)
     except pa.ArrowInvalid:
-        raise InvalidRecordError(f"{part.path} is not a valid {_family(part.type)} in the form of RFC 3339") from None
-
-
-def _family(of: pa.DataType) -> str:
-    """Values are converted only within a family."""
-    if pa.types.is_integer(of) or pa.types.is_floating(of) or pa.types.is_decimal(of):
-        return "number"
-    if pa.types.is_timestamp(of) or pa.types.is_date(of):
-        return "time with a zone" if getattr(of, "tz", None) else "date or local time"
-    return "string" if of in STRINGS else str(of)
+        raise InvalidRecordError(f"{part.path} is not a valid {family(part.type)} in the form of RFC 3339") from None
 
 
 def _join(*pieces: Any) -> pa.Array:
@@ -273,47 +265,32 @@ def _or_null(texts: pa.Array, part: Part, parents: pa.Array | None = None) -> pa
 
 def _texts(array: pa.Array, part: Part) -> pa.Array:
     """Returns the JSON text of each value, and null for null."""
+    array = unpacked(array, part.type)
     if array.null_count == len(array):
         return pa.nulls(len(array), pa.string())
-    if pa.types.is_dictionary(array.type):
-        entries = array.dictionary.cast(pa.string()) if array.dictionary.type in STRINGS else array.dictionary
-        return _texts(entries.take(array.indices), part)
-    if part.kind == "text" and array.type in STRINGS:
+    if part.kind == "text":
+        require(family(array.type) == "string", f"{part.path} must be a string with JSON text, not {array.type}")
         texts = array.cast(pa.large_binary()).to_pylist()
         return pa.array([None if each is None else _dump(_parse(each, part.path)) for each in texts], pa.string())
-    if part.kind == "object" and pa.types.is_struct(array.type):
+    if part.kind == "object":
         return _object_texts(array, part)
-    if part.kind == "array" and isinstance(array.type, LISTS):
-        item = part.children["item"]
-        return _join("[", _grouped(_or_null(_texts(array.flatten(), item), item), array), "]")
-    if part.kind == "map" and pa.types.is_map(array.type):
-        array, item = array.cast(pa.list_(array.type.field(0))), part.children["item"]
-        keys, values = array.flatten().flatten()
-        keys = _texts(keys, Part(part.path, "string"))
-        owners = pc.list_parent_indices(pc.if_else(array.is_valid(), array, None)).cast(pa.string())
-        if pc.count_distinct(_join(owners, keys)).as_py() < len(keys):
-            raise InvalidRecordError(f"{part.path} has a key twice")
-        return _join("{", _grouped(_join(keys, ":", _or_null(_texts(values, item), item)), array), "}")
-    with suppress(pa.ArrowInvalid, pa.ArrowNotImplementedError):
-        if part.kind != "text" and (texts := _scalar_texts(array, part.type)) is not None:
-            return texts
-    wanted = "a string with JSON text" if part.kind == "text" else part.type
-    raise InvalidRecordError(f"{part.path} ({array.type}) has a value that JSON cannot hold as {wanted}")
+    if not part.children:
+        return _scalar_texts(array, part)
+    lists, item = lists_of(array, part.path, is_map=part.kind == "map"), part.children["item"]
+    if part.kind == "array":
+        return _join("[", _grouped(_or_null(_texts(lists.values, item), item), lists), "]")
+    keys, values = lists.values.flatten()
+    members = _join(_texts(keys, Part(part.path, "string")), ":", _or_null(_texts(values, item), item))
+    return _join("{", _grouped(members, lists), "}")
 
 
-def _grouped(items: pa.Array, lists: pa.Array) -> pa.Array:
-    ends = pc.cumulative_sum(pc.list_value_length(lists).fill_null(0)).cast(pa.int32())
-    offsets = pa.concat_arrays([pa.array([0], pa.int32()), ends])
-    return pc.binary_join(pa.ListArray.from_arrays(offsets, items, mask=lists.is_null()), ",")
+def _grouped(items: pa.Array, lists: pa.ListArray) -> pa.Array:
+    return pc.binary_join(pa.ListArray.from_arrays(lists.offsets, items, mask=lists.is_null()), ",")
 
 
 def _object_texts(array: pa.StructArray, part: Part) -> pa.Array:
     """A null is left out if the schema does not allow it."""
-    fields, members = dict(zip(array.type.names, array.flatten(), strict=True)), []
-    if len(fields) < array.type.num_fields:
-        raise InvalidRecordError(f"{part.path} has two fields with the same name")
-    for name in fields.keys() - part.children.keys():
-        raise InvalidRecordError(f"{part.path} has the field {name!r}, which its schema lacks")
+    fields, members = fields_of(array, part.children, part.path), []
     for name, child in part.children.items():
         if name in fields or name in part.required:
             texts = _texts(fields.get(name, pa.nulls(len(array))), child)
@@ -323,29 +300,21 @@ def _object_texts(array: pa.StructArray, part: Part) -> pa.Array:
     return _join("{", inside, "}")
 
 
-def _scalar_texts(array: pa.Array, of: pa.DataType) -> pa.Array | None:
-    """Returns None if a value would change."""
-    if array.type in STRINGS and pa.types.is_temporal(of):
-        array = array.cast(pa.string()).cast(of)
-    if _family(array.type) != _family(of):
-        return None
-    converted = array.cast(of)
+def _scalar_texts(array: pa.Array, part: Part) -> pa.Array:
+    of = part.type
+    if family(array.type) == "string" and pa.types.is_temporal(of):
+        with suppress(pa.ArrowInvalid):  # then `cast` refuses the strings
+            array = array.cast(pa.string()).cast(of)
+    values = cast(array, of, part.path)
+    texts = (values.cast(pa.timestamp("us")) if pa.types.is_timestamp(of) else values).cast(pa.string())
     if of == pa.string():
-        if pc.any(pc.match_substring_regex(converted, r'["\\\x00-\x1f]')).as_py():
-            return pa.array([None if each is None else _quote(each) for each in converted.to_pylist()], of)
-        return _join('"', converted, '"')
-    if pa.types.is_decimal(array.type) and pa.types.is_floating(of):  # the direct cast is not the nearest double
-        converted = array.cast(pa.string()).cast(of)
-    back = converted.cast(pa.string()) if pa.types.is_decimal(array.type) else converted
-    if not back.cast(array.type).equals(array):  # also for NaN
-        return None
+        if pc.any(pc.match_substring_regex(texts, r'["\\\x00-\x1f]')).as_py():
+            return pa.array([None if each is None else _quote(each) for each in texts.to_pylist()], of)
+        return _join('"', texts, '"')
     if pa.types.is_temporal(of):
-        texts = converted.cast(pa.timestamp("us") if pa.types.is_timestamp(of) else of).cast(pa.string())
-        if not pc.all(pc.match_substring_regex(texts, r"^\d{4}-")).as_py():
-            return None
+        require(pc.all(pc.match_substring_regex(texts, r"^\d{4}-")).as_py(), f"{part.path} has a year that JSON lacks")
         return _join('"', pc.replace_substring(texts, " ", "T"), 'Z"' if getattr(of, "tz", None) else '"')
-    texts = converted.cast(pa.string())
     if pa.types.is_floating(of):
-        texts = pc.if_else(pc.ascii_is_decimal(pc.ascii_ltrim(texts, "-")), _join(texts, ".0"), texts)
-        return texts if pc.all(pc.is_finite(converted)).as_py() else None
+        require(pc.all(pc.is_finite(values)).as_py(), f"{part.path} is NaN or infinite, which JSON cannot hold")
+        return pc.if_else(pc.ascii_is_decimal(pc.ascii_ltrim(texts, "-")), _join(texts, ".0"), texts)
     return texts

@@ -13,15 +13,14 @@ from ...schemas.json_schema.cases import Case, Cases
 from ...schemas.json_schema.findings import Budget, TooComplexError
 from ...schemas.json_schema.graph import COMBINATIONS, NO_FRACTION, NOTHING, Node
 from ...schemas.schema import InvalidSchemaError
+from .casts import LISTS, family
 
 TEXT: Final = {b"klamm.json": b"text"}
 """The metadata of a string field that holds any value as JSON text."""
 DEPTH_MAX: Final = 20
 """Deeper values are JSON text."""
 BAD_NAME: Final = re.compile(r"[\0\ud800-\udfff]")  # Arrow's names are C strings in UTF-8
-LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
 _STRING: Final = pa.string()
-STRINGS: Final = (_STRING, pa.large_string(), pa.string_view())
 # "date-time-local" is from OpenAPI's registry of formats.
 _TIMES: Final = {"date-time": pa.timestamp("us", "UTC"), "date-time-local": pa.timestamp("us"), "date": pa.date32()}
 _CONTAINERS: Final = {"properties", "items", "additionalProperties"}
@@ -132,7 +131,7 @@ def json_schema_of(column: pa.Field, path: str, depth: int = 0) -> dict[str, Any
         if len(fields) < of.num_fields or not are_column_names(fields, is_nested=depth > 0):
             raise InvalidSchemaError(f"{path} needs at least one field, and names that differ by more than case")
         found = {"type": "object", "properties": fields, "additionalProperties": False}
-    elif pa.types.is_map(of) and of.key_type in STRINGS:
+    elif pa.types.is_map(of) and family(of.key_type) == "string":
         found = {"type": "object", "additionalProperties": json_schema_of(of.item_field, f"{path}[]", depth + 1)}
     elif isinstance(of, LISTS):
         found = {"type": "array", "items": json_schema_of(of.value_field, f"{path}[]", depth + 1)}
@@ -143,8 +142,10 @@ def json_schema_of(column: pa.Field, path: str, depth: int = 0) -> dict[str, Any
     elif pa.types.is_timestamp(of) or pa.types.is_date(of):
         form = "date" if pa.types.is_date(of) else "date-time" if of.tz else "date-time-local"
         found = {"type": "string", "format": form}
-    elif pa.types.is_floating(of) or of in (*STRINGS, pa.bool_()):
-        found = {"type": "string" if of in STRINGS else "boolean" if of == pa.bool_() else "number"}
+    elif family(of) == "string" or of == pa.uuid():
+        found = {"type": "string"}
+    elif pa.types.is_floating(of) or of == pa.bool_():
+        found = {"type": "boolean" if of == pa.bool_() else "number"}
     else:
         raise InvalidSchemaError(f"{path} has the type {of}, which JSON lacks. Convert it, or use another format")
     return found | {"type": [found["type"], "null"]} if depth else found

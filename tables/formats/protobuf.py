@@ -26,7 +26,7 @@ from ...schemas.protobuf.files import load
 from ...schemas.protobuf.records import MessageCodec, message_names
 from ...schemas.schema import Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from . import NUMBER, Columns
-from .casts import cast, family, require, unpacked
+from .casts import cast, family, fields_of, has_repeated_keys, lists_of, require, unpacked
 
 try:
     import ptars
@@ -237,12 +237,7 @@ def _struct(message: Any, fields: dict[str, Any], parts: dict[str, _Conversion],
         return pa.StructArray.from_arrays(arrays, fields=typed, mask=plain.is_null() if plain.null_count else None)
 
     def encode(values: pa.Array) -> pa.Array:
-        require(pa.types.is_struct(values.type), f"{path} must be a struct, not {values.type}")
-        given = dict(zip(values.type.names, values.flatten(), strict=True))
-        require(len(given) == values.type.num_fields, f"{path} has two fields with the same name")
-        for name in given:
-            require(name in fields, f"{path}.{name} is not in the schema")
-        arrays = {}
+        given, arrays = fields_of(values, fields, path), {}
         for name, field in fields.items():
             child = unpacked(given.get(name, pa.nulls(len(values))), parts[name].type)
             if child.null_count > values.null_count:
@@ -270,30 +265,17 @@ def _repeated(item: _Conversion, path: str, is_mapping: bool) -> _Conversion:
     def decode(plain: pa.Array) -> pa.Array:
         items = item.decode(plain.values)
         lists = pa.ListArray.from_arrays(plain.offsets, items)
-        if is_mapping and _has_repeated_keys(lists):  # the last one counts
+        if is_mapping and has_repeated_keys(lists, items.field(0)):  # the last one counts
             return pa.array([list({each[0].as_py(): each[1] for each in row.values}.items()) for row in lists], kind)
         return pa.MapArray.from_arrays(plain.offsets, *items.flatten()) if is_mapping else lists
 
     def encode(values: pa.Array) -> pa.Array:
-        if pa.types.is_map(values.type):
-            values = values.cast(pa.list_(pa.struct([values.type.key_field, values.type.item_field])))
-        require(hasattr(values.type, "value_field"), f"{path} must be a list or a map, not {values.type}")
-        items = unpacked(values.flatten(), item.type)
+        lists = lists_of(values, path, is_map=is_mapping)
+        items = unpacked(lists.values, item.type)
         require(not items.null_count, f"{path} {_NO_NULL}")
-        lengths = pc.list_value_length(values).fill_null(0).cast(pa.int32())
-        offsets = pc.cumulative_sum_checked(pa.concat_arrays([pa.array([0], pa.int32()), lengths]))
-        if is_mapping and pa.types.is_struct(items.type) and items.type.num_fields == 2:
-            items = pa.StructArray.from_arrays(items.flatten(), item.type.names)
-        lists = pa.ListArray.from_arrays(offsets, item.encode(items))
-        require(not (is_mapping and _has_repeated_keys(lists)), f"{path} has a key twice")
-        return lists
+        return pa.ListArray.from_arrays(lists.offsets, item.encode(items))
 
     return _Conversion(kind, pa.list_(item.plain), decode, encode)
-
-
-def _has_repeated_keys(maps: pa.ListArray) -> bool:
-    pairs = pa.table({"row": maps.value_parent_indices(), "key": maps.flatten().field(0)})
-    return len(pairs.group_by(["row", "key"], use_threads=False).aggregate([])) < len(pairs)
 
 
 def _enum(enum: Any, path: str) -> _Conversion:
@@ -406,8 +388,8 @@ def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
         return f"repeated {single(kind.value_type, field.name)}"
 
     def single(kind: pa.DataType, column: str) -> str:
-        if isinstance(kind, pa.BaseExtensionType):
-            return "string" if kind == pa.uuid() else single(kind.storage_type, column)
+        if kind in (pa.uuid(), pa.json_()):
+            return "string"
         if pa.types.is_dictionary(kind):
             return single(kind.value_type, column)
         if pa.types.is_struct(kind):
