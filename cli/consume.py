@@ -143,6 +143,7 @@ def consume(
         int, typer.Option(min=1, help="With --output: infer the fields of plain JSON from about this many records.")
     ] = 1000,
     prefix: Annotated[str, typer.Option(help="With --output: how the names of columns such as _offset begin.")] = "_",
+    timezone: Annotated[str | None, typer.Option(help="With --output: the zone of JSON times that lack one.")] = None,
     bootstrap_servers: BootstrapServers = None,
     registry_url: RegistryUrl = None,
     as_json: Annotated[
@@ -174,6 +175,7 @@ def consume(
                 raw=raw,
                 on_error="keep" if keep_bad else "raise",
                 prefix=prefix,
+                timezone=timezone,
                 sample_size=sample_size,
                 bootstrap_servers=reachable_servers(bootstrap_servers),
                 registry_url=registry.settings if registry else "",
@@ -181,8 +183,8 @@ def consume(
             count = files.save(table.reader(), output, max_messages)
         say(f"Wrote {count:,} row{'s' * (count != 1)} to {output}.", sys.stderr)
         return
-    if latest or keep_bad or (prefix, sample_size) != ("_", 1000):
-        raise typer.BadParameter("--latest, --keep-bad, --sample-size and --prefix need --output")
+    if latest or keep_bad or timezone or (prefix, sample_size) != ("_", 1000):
+        raise typer.BadParameter("--latest, --keep-bad, --sample-size, --prefix and --timezone need --output")
     if as_json and output_format is not None:
         raise typer.BadParameter("--format and --json cannot be used together")
     if group is not None and (partition or wanted.start not in (START, END) or wanted.end not in (None, END)):

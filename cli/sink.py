@@ -42,6 +42,7 @@ def sink(
     upkeep: Annotated[bool, _option("Merge small files, expire snapshots, and delete unused files.")] = True,
     skip_missing: Annotated[bool, _option("Go on if records were deleted unread.", "--skip-missing")] = False,
     prefix: Annotated[str, _option("How the names of columns such as _offset begin.")] = "_",
+    timezone: Annotated[str | None, _option("The zone of JSON times that lack one, such as UTC.")] = None,
     metrics: Annotated[str | None, _option("Serve metrics, by default on 127.0.0.1.", metavar="[HOST:]PORT")] = None,
     kafka_config: Annotated[
         Path | None, _option("Read any Kafka with these properties of confluent-kafka.", metavar="FILE")
@@ -56,7 +57,7 @@ def sink(
     if (folder is None) == (catalog is None):
         raise typer.BadParameter("give either a folder or --catalog NAME")
     with reading_option("--every"):
-        options: dict[str, Any] = {"every_s": parse_duration_ms(every) / 1000}
+        options: dict[str, Any] = {"every_s": parse_duration_ms(every) / 1000, "timezone": timezone}
     try:
         from pyiceberg.catalog import load_catalog
 

@@ -17,7 +17,7 @@ from ..schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, Sch
 from ..schemas.wire_format import Part, SchemaId, subject_of
 from .formats import Columns, format_of
 from .framing import Group, by_message, by_schema
-from .source import HEADERS, RAW
+from .raw import HEADERS, RAW
 from .versions import Column, Version
 
 OnError = Literal["raise", "keep"]
@@ -44,13 +44,16 @@ class Decoder:
         schema: Any = None,
         prefix: str = "_",
         on_error: OnError = "raise",
+        timezone: str | None = None,
         sample: pa.RecordBatch | None = None,
     ) -> None:
         if on_error not in ("raise", "keep"):
             raise ValueError(f'on_error must be "raise" or "keep", not {on_error!r}')
+        if timezone is not None:
+            pc.assume_timezone(pa.array([0], pa.timestamp("s")), timezone)  # refuses an unknown name
         self._topic, self._prefix, self._on_error = topic, prefix, on_error
-        self._key = _Contents(topic, "key", registry, None)
-        self._value = _Contents(topic, "value", registry, None if schema is None else _given(schema))
+        self._key = _Contents(topic, "key", registry, None, timezone)
+        self._value = _Contents(topic, "value", registry, None if schema is None else _given(schema), timezone)
         self._learn(pa.RecordBatch.from_pylist([], RAW) if sample is None else sample)
 
     def _learn(self, raw: pa.RecordBatch) -> None:
@@ -108,20 +111,22 @@ class _Writer(NamedTuple):
     schema: Schema | bytes
     indexes: tuple[int, ...] = (0,)
 
-    def columns(self) -> Columns:
-        if isinstance(self.schema, Schema):
+    def columns(self, timezone: str | None) -> Columns:
+        if isinstance(self.schema, Schema) and self.schema.type is not SchemaType.JSON:
             return format_of(self.schema.type).columns(self.schema, self.indexes)
-        arrow_type = pa.struct(pa.ipc.read_schema(pa.py_buffer(self.schema)))
-        return cast(Columns, cast(Any, format_of(SchemaType.JSON)).columns_of_type(arrow_type))
+        module: Any = format_of(SchemaType.JSON)
+        if isinstance(self.schema, Schema):
+            return cast(Columns, module.columns(self.schema, timezone=timezone))
+        return cast(Columns, module.columns_of_type(pa.struct(pa.ipc.read_schema(pa.py_buffer(self.schema))), timezone))
 
 
 def _given(schema: Any) -> _Writer:
-    if isinstance(schema, pa.Schema):
-        return _Writer(schema.serialize().to_pybytes())
+    if hasattr(schema, "__arrow_c_schema__"):  # also a schema of polars
+        return _Writer(pa.schema(schema).serialize().to_pybytes())
     if hasattr(schema, "DESCRIPTOR"):
         found, indexes = cast(Any, format_of(SchemaType.PROTOBUF)).schema_of_message(schema)
         return _Writer(found, tuple(indexes))
-    if isinstance(schema, str | dict | list):
+    with suppress(TypeError):
         return _Writer(Schema(SchemaType.AVRO, schema if isinstance(schema, str) else json.dumps(schema)))
     raise InvalidSchemaError("schema must be an Arrow schema, an Avro schema, or the class of a Protobuf message")
 
@@ -139,7 +144,10 @@ def _messages(schema: Schema | bytes) -> dict[tuple[int, ...], str]:
 class _Contents:
     """Decodes either the keys or the values. While `type` has no fields, they stay bytes."""
 
-    def __init__(self, topic: str, part: Part, registry: RegistryClient | None, given: _Writer | None) -> None:
+    def __init__(
+        self, topic: str, part: Part, registry: RegistryClient | None, given: _Writer | None, timezone: str | None
+    ) -> None:
+        self._timezone = timezone
         self._part: Part = part
         self._subject, self._registry, self._given = subject_of(topic, part), registry, given
         self._plain = given  # for records without an id
@@ -204,7 +212,7 @@ class _Contents:
 
     def _columns_of(self, writer: _Writer) -> Columns:
         if writer not in self._columns:
-            self._columns[writer] = writer.columns()
+            self._columns[writer] = writer.columns(self._timezone)
         return self._columns[writer]
 
     def _schema(self, schema_id: SchemaId) -> Schema | None:
@@ -282,8 +290,5 @@ class _Contents:
             yield from self._pieces(writer, Group(group.rows[:half], group.data[:half]))
             yield from self._pieces(writer, Group(group.rows[half:], group.data[half:]))
         else:
-            is_inferred = writer == self._plain and not self._given
-            yield (
-                group.rows,
-                f"{'does not fit the JSON of the sample' if is_inferred else 'cannot be decoded'}: {problem}",
-            )
+            advice = "; infer from a larger sample_size" if writer == self._plain and not self._given else ""
+            yield group.rows, f"cannot be decoded: {problem}{advice}"

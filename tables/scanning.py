@@ -37,6 +37,7 @@ def scan(
     raw: bool = False,
     on_error: OnError = "raise",
     prefix: str = "_",
+    timezone: str | None = None,
     sample_size: int = 1000,
     progress: bool = True,
     **connection: Unpack[ConnectionArguments],
@@ -50,6 +51,7 @@ def scan(
     :param raw: keep keys and values as bytes
     :param on_error: "keep" makes a bad record a row with `_error` and `_value`, instead of an `InvalidRecordError`
     :param prefix: begins the names of the columns that are not fields of the value, such as `_offset`
+    :param timezone: such as "UTC", for JSON times that should have a zone and lack it; otherwise their records are bad
     :param sample_size: about this many records from both ends show the fields of plain JSON, and the schemas in use
     :param progress: show a bar while it is read in a terminal or a notebook
     :raises KafkaError: the brokers do not answer, or the topic or a partition does not exist
@@ -69,7 +71,9 @@ def scan(
     registry, sample = (None, None) if raw else (link.registry(), _sample(link, ranges, sample_size))
     if not (raw or registry or schema) and sample and pc.all(pc.starts_with(sample["_value"], b"\0\0")).as_py():
         logging.getLogger(__name__).warning(_NO_REGISTRY, topic)
-    decoder = Decoder(topic, registry, schema=schema, prefix=prefix, on_error=on_error, sample=sample)
+    decoder = Decoder(
+        topic, registry, schema=schema, prefix=prefix, on_error=on_error, timezone=timezone, sample=sample
+    )
     return Scan(topic, ranges, link, decoder, topic_id, ranges if latest else None, progress)
 
 

@@ -13,7 +13,8 @@ import pyarrow.compute as pc
 from ..client.arguments import FOR_ANY_RECORD
 from ..client.consume.collector import without_collector
 from ..client.producer import Producer
-from ..proto.errors import KafkaError
+from ..cluster.topic_config import topic_name_error
+from ..proto.errors import InvalidTopicError, KafkaError
 from ..schemas import wire_format
 from ..schemas.protobuf.files import load
 from ..schemas.protobuf.records import IndexedCodec
@@ -25,10 +26,12 @@ from ..schemas.schema import InvalidRecordError, InvalidSchemaError, SchemaType
 from ..schemas.subjects import Draft, register
 from .connection import Connection, ConnectionArguments
 from .formats import Columns, format_of
+from .formats.casts import family, taken
 
 _ROWS_MAX: Final = 20_000
 _BYTES_MAX: Final = 8 << 20
 _OWN: Final = ("partition", "offset", "timestamp", "key", "headers", "deleted", "error", "value")
+_FAMILIES: Final = {"timestamp": "timestamp", "headers": "list", "deleted": "bool", "value": "binary"}
 _PRODUCER: Final[dict[str, Any]] = {
     **FOR_ANY_RECORD,
     "linger_ms": 100,
@@ -63,11 +66,14 @@ def write(
     """
     if format not in (None, "avro", "protobuf", "json"):
         raise ValueError(f'format must be "avro", "protobuf" or "json", not {format!r}')
-    if not hasattr(frame, "__arrow_c_stream__"):
-        raise TypeError(f"a {type(frame).__name__} has no __arrow_c_stream__; pass a DataFrame or a pyarrow.Table")
+    if problem := topic_name_error(topic):  # before a schema is registered for it
+        raise InvalidTopicError(problem)
+    if not hasattr(frame, "__arrow_c_stream__") or hasattr(frame, "to_frame"):
+        raise TypeError(f"a {type(frame).__name__} cannot be written; pass a DataFrame or a pyarrow.Table")
     # pandas leaves even a named index out if its values form a range.
-    if hasattr(frame, "reset_index") and (levels := [name for name in frame.index.names if name is not None]):
-        frame = frame.reset_index(levels)
+    for name in [name for name in frame.index.names if name is not None][::-1] if hasattr(frame, "reset_index") else ():
+        is_copy = name in frame and list(frame[name]) == list(frame.index.get_level_values(name))
+        frame = frame.reset_index(name, drop=is_copy)
     connection, count = Connection(**arguments), 0
     with ExitStack() as stack:
         reader = stack.enter_context(pa.RecordBatchReader.from_stream(frame))
@@ -128,6 +134,9 @@ class _Records:
         prefix: str,
     ) -> None:
         self._own = {name: prefix + name for name in _OWN if prefix + name in schema.names}
+        for name, wanted in _FAMILIES.items():
+            if name in self._own and not family(schema.field(prefix + name).type).endswith((wanted, "null")):
+                raise ValueError(f"{prefix}{name} must be of the type {wanted}; to write it as a field, change prefix")
         self._fields = [n for n in schema.names if n not in self._own.values() and not n.startswith("__index_level_")]
         self._key = self._own.get("key") if key is None else key
         if missing := {*([self._key] if isinstance(self._key, str) else self._key or ())} - {*schema.names}:
@@ -137,6 +146,9 @@ class _Records:
         empty = pa.RecordBatch.from_struct_array(pa.nulls(0, pa.struct(schema)))
         self._values = _Encoder(topic, "value", registry, self._values_in(empty).type, format, message)
         self._keys = _Encoder(topic, "key", registry, self._keys_in(empty).type, self._values.format)
+        if self._keys.columns is None and pa.types.is_floating(self._keys_in(empty).type):
+            # pandas makes floats of integers with nulls, and "1.0" is another key than "1".
+            raise ValueError(f"key: {self._key} has floats; cast it to integers or strings")
         # Such a header would name another schema than the id that is now in front.
         self._stale = {wire_format.header_name(each.part) for each in (self._keys, self._values) if each.columns}
 
@@ -216,10 +228,8 @@ class _Encoder:
             values = values.field(0)  # as a scan gives it for a schema without fields, such as "string"
         if not absent.true_count:
             return self._encoded(self.columns, values, range(first, first + len(values)))
-        present = pc.indices_nonzero(pc.invert(absent)).to_pylist()
-        # `take` cannot handle the string views of polars.
-        values = pa.ListViewArray.from_arrays(present, [1] * len(present), values).flatten()
-        found = iter(self._encoded(self.columns, values, [first + row for row in present]))
+        present = pc.indices_nonzero(pc.invert(absent))
+        found = iter(self._encoded(self.columns, taken(values, present), pc.add(present, first).to_pylist()))
         return [None if each else next(found) for each in absent.to_pylist()]
 
     def _encoded(self, columns: Columns, values: pa.Array, rows: Sequence[int]) -> list[bytes | None]:

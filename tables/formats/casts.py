@@ -42,7 +42,9 @@ def fields_of(values: pa.Array, known: Container[str], path: str) -> dict[str, p
 
 def lists_of(values: pa.Array, path: str, *, is_map: bool) -> pa.ListArray:
     """Returns plain lists whose `values` are just their items. A map may be given as a list of structs."""
-    values = values.view(pa.list_(values.type.field(0))) if pa.types.is_map(values.type) else values
+    if pa.types.is_map(values.type):  # Arrow's cast gives a field of the type null a wrong length
+        kind, buffers = pa.list_(values.type.field(0)), values.buffers()[:2]
+        values = pa.Array.from_buffers(kind, len(values), buffers, offset=values.offset, children=[values.values])
     require(isinstance(values.type, LISTS), f"{path} must be a {'map' if is_map else 'list'}, not {values.type}")
     items, lengths = values.flatten(), pc.list_value_length(values).fill_null(0).cast(pa.int32())
     offsets = pc.cumulative_sum_checked(pa.concat_arrays([pa.array([0], pa.int32()), lengths]))
@@ -64,7 +66,7 @@ def has_repeated_keys(maps: pa.ListArray, keys: pa.Array) -> bool:
 
 def family(kind: pa.DataType) -> str:
     """Types of one family have the same sort of values. Arrow's casts also parse text, and make times of numbers."""
-    name = re.sub(r"^large_|^fixed_size_|_view$|\d*([\[(].*)?$", "", str(kind))
+    name = re.sub(r"^large_|^fixed_size_|_view$|\d*([\[(<].*)?$", "", str(kind))
     if name in ("int", "uint", "halffloat", "float", "double", "decimal"):
         return "number"
     if pa.types.is_interval(kind):

@@ -32,14 +32,15 @@ _NUMBERS: Final = ("integer", "number")
 _quote: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def columns(schema: Schema, message: Sequence[int] = (0,)) -> JsonColumns:
+def columns(schema: Schema, message: Sequence[int] = (0,), timezone: str | None = None) -> JsonColumns:
     """:raises InvalidSchemaError: the schema cannot be used"""
-    return JsonColumns(schema)
+    return JsonColumns(schema, None, timezone)
 
 
-def columns_of_type(arrow_type: pa.DataType) -> JsonColumns:
+def columns_of_type(arrow_type: pa.DataType, timezone: str | None = None) -> JsonColumns:
     """For records without a schema. :raises InvalidSchemaError: JSON has no such type"""
-    return JsonColumns(schema_for(arrow_type, "$"), arrow_type)
+    has_views = ": string_view" in str(arrow_type)  # as in polars. Arrow cannot reorder them, so the usual types apply.
+    return JsonColumns(schema_for(arrow_type, "$"), None if has_views else arrow_type, timezone)
 
 
 def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
@@ -62,11 +63,13 @@ def infer(values: pa.BinaryArray) -> pa.DataType | None:
 class JsonColumns:
     """The `Columns` of a JSON Schema."""
 
-    def __init__(self, schema: Schema, arrow_type: pa.DataType | None = None) -> None:
+    def __init__(self, schema: Schema, arrow_type: pa.DataType | None, timezone: str | None) -> None:
         document = Document(schema)
         graph = load(document, document.likely_draft)
         self._codec = JsonCodec(graph, document.name)
         self._root = root = root_part(graph, document.name, 3000 + len(schema.text) // 5)
+        for part in root.walk():
+            part.timezone = timezone
         self._has_rules = any(each.has_rules for each in root.walk())
         self._has_extra = root.kind == "object" and _EXTRA not in root.children and any(p.is_open for p in root.walk())
         if self._has_extra:
@@ -248,9 +251,15 @@ def _finish(array: pa.Array, part: Part, *, is_fast: bool) -> pa.Array:
     with suppress(pa.ArrowInvalid):
         return array.cast(part.type)
     try:  # RFC 3339 also allows small letters, and any number of digits
-        return pc.replace_substring_regex(pc.ascii_upper(array), r"(\.\d{6})\d+", r"\1").cast(part.type)
+        texts = pc.replace_substring_regex(pc.ascii_upper(array), r"(\.\d{6})\d+", r"\1")
+        is_local = pc.match_substring_regex(texts, r"[T ][\d:.]+$")  # as pydantic writes a naive datetime
+        if not (is_local.true_count and getattr(part.type, "tz", None)):
+            return texts.cast(part.type)
+        require(part.timezone, f'{part.path} has no time zone; name one, as in timezone="UTC"')
+        local = pc.assume_timezone(pc.if_else(is_local, texts, None).cast(pa.timestamp("us")), part.timezone)
+        return pc.coalesce(local.cast(part.type), pc.if_else(is_local, None, texts).cast(part.type))
     except pa.ArrowInvalid:
-        raise InvalidRecordError(f"{part.path} is not a valid {family(part.type)} in the form of RFC 3339") from None
+        raise InvalidRecordError(f"{part.path} is not one valid {family(part.type)} in the form of RFC 3339") from None
 
 
 def _join(*pieces: Any) -> pa.Array:

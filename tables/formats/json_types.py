@@ -42,6 +42,8 @@ class Part:
     """The schema allows properties that it does not name."""
     has_rules: bool = False
     """A value of the right type may still be invalid."""
+    timezone: str | None = None
+    """For a `date-time` that has none."""
 
     def as_field(self, name: str) -> pa.Field:
         return pa.field(name, self.type, metadata=TEXT if self.kind == "text" else None)

@@ -55,13 +55,14 @@ def sink(
     skip_missing: bool = False,
     schema: Any = None,
     prefix: str = "_",
+    timezone: str | None = None,
     metrics: int | str | None = None,
     stop: threading.Event | None = None,
     **arguments: Unpack[ConnectionArguments],
 ) -> Progress:
     """Copies a topic into an Iceberg table, each record exactly once, and returns what it has done.
 
-    The table has the columns of `scan`, which also describes `schema`, `prefix` and the arguments for the connection.
+    The table has the columns of `scan`, which also describes `schema`, `prefix`, `timezone` and how to connect.
 
     :param catalog: a local folder, or a catalog of pyiceberg
     :param table: NAME or NAMESPACE.NAME. By default it is `default.TOPIC`, with underscores for dots and hyphens.
@@ -84,6 +85,7 @@ def sink(
             stack.enter_context(progress.served_at(metrics))
         running = Sink(Connection(**arguments), progress, stop or threading.Event(), prefix, schema)
         running.every_s, running.upkeep, running.skip_missing = every_s, upkeep, skip_missing
+        running.timezone = timezone
         running.run(catalog, upsert, until_end)
     return progress
 
@@ -94,6 +96,7 @@ class Sink(ConsumerRebalanceListener):
     every_s: float
     upkeep: bool
     skip_missing: bool
+    timezone: str | None
 
     def __init__(self, connection: Connection, progress: Progress, stop: threading.Event, prefix: str, schema: Any):
         self._connection, self._progress, self._stop = connection, progress, stop
@@ -264,8 +267,8 @@ class Sink(ConsumerRebalanceListener):
         return rows.append_column(f"{prefix}raw_key", raw["_key"]).filter(why.is_null()).drop_columns(error), bad
 
     def _new_decoder(self, sample: pa.RecordBatch) -> Decoder:
-        registry = self._connection.registry()
-        return Decoder(self._topic, registry, schema=self._schema, prefix=self._prefix, on_error="keep", sample=sample)
+        options = {"schema": self._schema, "prefix": self._prefix, "timezone": self.timezone}
+        return Decoder(self._topic, self._connection.registry(), on_error="keep", sample=sample, **options)
 
     def _check_topic(self) -> None:
         if self._source.topic_id(self._topic) != self._topic_id:

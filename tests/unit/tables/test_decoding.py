@@ -6,6 +6,7 @@ import io
 import json
 import pickle
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import Any
 from uuid import UUID
 
@@ -149,6 +150,29 @@ def test_a_protobuf_message_is_followed_through_versions(registry: Registry) -> 
 def test_schemas_of_other_subjects_are_found_in_the_sample(registry: Registry) -> None:
     batch = raw(registry.avro(V1, {"id": 1}, "Order"), registry.avro('"string"', "x", "Text"))
     assert rows(Decoder("t", registry, sample=batch), batch, "id", "value") == [(1, None), (None, "x")]
+
+
+def test_json_times_without_a_zone_need_the_users_word(registry: Registry) -> None:
+    times = {"type": "array", "items": {"type": "string", "format": "date-time"}}
+    schema_id = registry.add(json.dumps({"properties": {"at": times}}), kind="JSON")
+    good = frame(schema_id, b'{"at": ["2030-01-01T13:00:00", "2030-01-01T12:00:00Z"]}')
+    with pytest.raises(InvalidRecordError, match="timezone="):
+        Decoder("t", registry).decode(raw(good))
+    batch = raw(*[good] * 8, frame(schema_id, b'{"at": ["2030-10-27T02:30:00"]}'))  # that hour occurs twice
+    found = rows(Decoder("t", registry, timezone="Europe/Vienna", on_error="keep"), batch, "at")
+    assert found == [([datetime(2030, 1, 1, 12, tzinfo=UTC)] * 2,)] * 8 + [(None,)]
+    with pytest.raises(ValueError, match="Atlantis"):
+        Decoder("t", registry, timezone="Atlantis")
+
+
+@pytest.mark.full
+def test_a_schema_of_polars_describes_json() -> None:
+    import polars as pl
+
+    decoder = Decoder("t", None, schema=pl.Schema({"a": pl.List(pl.String), "b": pl.String}))
+    assert rows(decoder, raw(b'{"a": ["x"], "b": "y"}', None), "a", "b") == [(["x"], "y"), (None, None)]
+    with pytest.raises(InvalidSchemaError):
+        Decoder("t", None, schema={"a": pl.Int64})
 
 
 def test_bytes_stay_bytes_without_a_request_for_each(registry: Registry) -> None:
