@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import Any, Unpack, cast
 
 from ..client.arguments import CommonArguments
 from ..client.config import parse_bootstrap_servers
@@ -14,9 +14,7 @@ from ..client.security import FILE_VARIABLE, SECURITY_DEFAULTS, settings_in_file
 from ..proto.errors import KafkaConfigurationError
 from ..schemas.registry_client import RegistryClient, RegistrySettings
 from ..schemas.registry_login import addresses, with_login
-
-if TYPE_CHECKING:
-    from .source import Source
+from .source import Source
 
 _LOGIN_ADVICE = "pass registry_url together with the cluster's login, or as https://USER:PASSWORD@HOST:PORT"
 
@@ -65,11 +63,15 @@ class Connection:
             url = self._own or variable
         self._registry: str | RegistrySettings | None = url
 
-    def source(self, **options: Any) -> Source:
-        """Returns a new reader, which is a context manager. It takes the other options of `open_source`."""
-        from .source import open_source
-
-        return open_source(kafka=self.kafka, **self.arguments | options)
+    def source(self, group_id: str | None = None, **tuning: Any) -> Source:
+        """Returns a new reader, which is a context manager. `tuning` has further arguments for the SDK's consumer."""
+        if self.kafka is None:
+            return Source(**self.arguments | tuning | {"group_id": group_id})
+        try:
+            from .kafka_source import KafkaSource
+        except ModuleNotFoundError as error:
+            raise KafkaConfigurationError("kafka: this needs a library; run `pip install confluent-kafka`") from error
+        return cast(Source, KafkaSource(self.kafka, group_id))
 
     def registry(self) -> RegistryClient | None:
         """Returns None if no registry is known. :raises ValueError: its URL is not valid"""

@@ -63,10 +63,10 @@ def klamm_errors() -> Iterator[None]:
 class KafkaSource:
     """Has the methods of `Source` that scans and sinks use."""
 
-    def __init__(self, kafka: Mapping[str, Any], group_id: str | None, listener: ConsumerRebalanceListener | None):
+    def __init__(self, kafka: Mapping[str, Any], group_id: str | None) -> None:
         self.api_timeout_ms = int(kafka.get("socket.timeout.ms", 60_000))
         self._timeout_s = self.api_timeout_ms / 1000
-        self._group_id, self._listener = group_id, listener
+        self._group_id = group_id
         self._settings = {**_DEFAULTS, **kafka, **_FIXED, **({"group.id": group_id} if group_id else {})}
         self._positions: dict[TopicPartition, int] = {}
         self._paused: set[TopicPartition] = set()
@@ -93,12 +93,10 @@ class KafkaSource:
         return set(self._positions)
 
     @klamm_errors()
-    def subscribe(self, topics: Iterable[str], listener: ConsumerRebalanceListener | None = None) -> None:
-        told = listener or self._listener or ConsumerRebalanceListener()
-
+    def subscribe(self, topics: Iterable[str], listener: ConsumerRebalanceListener) -> None:
         def on_assign(_: object, partitions: list[Any]) -> None:
             self.assign(TopicPartition(each.topic, each.partition) for each in partitions)
-            told.on_partitions_assigned(self.assignment())
+            listener.on_partitions_assigned(self.assignment())
 
         def give_up(tell: Any) -> None:
             tell(self.assignment())
@@ -107,8 +105,8 @@ class KafkaSource:
         self._consumer.subscribe(
             list(topics),
             on_assign=on_assign,
-            on_revoke=lambda *_: give_up(told.on_partitions_revoked),
-            on_lost=lambda *_: give_up(told.on_partitions_lost),
+            on_revoke=lambda *_: give_up(listener.on_partitions_revoked),
+            on_lost=lambda *_: give_up(listener.on_partitions_lost),
         )
 
     @klamm_errors()

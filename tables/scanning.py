@@ -19,9 +19,11 @@ from ..proto.identifiers import TopicPartition
 from .connection import Connection, ConnectionArguments
 from .decoding import Decoder, OnError
 from .progress import progress_bar
-from .source import RAW, Source, read_ranges
+from .raw import RAW
+from .source import Source, read_ranges
 
 Ranges = dict[TopicPartition, tuple[int, int]]
+_SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
 _NO_REGISTRY: Final = (
     "The values of %s seem to name schemas, but no registry is known. Pass registry_url to decode them."
 )
@@ -84,10 +86,19 @@ def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch | Non
         while True:
             heads = {name: (start, min(start + length, end)) for name, (start, end) in ranges.items()}
             tails = {name: (max(heads[name][1], end - length), end) for name, (_, end) in ranges.items()}
-            table = pa.Table.from_batches([*read_ranges(source, heads), *read_ranges(source, tails)], RAW)
+            table = pa.Table.from_batches([*_some(source, heads), *_some(source, tails)], RAW)
             if table["_value"].null_count < len(table) or all(heads[name][1] == tails[name][0] for name in ranges):
                 return pa.concat_batches(table.to_batches()) if len(table) else None
             length *= 8
+
+
+def _some(source: Source, ranges: Ranges) -> Iterator[pa.RecordBatch]:
+    """Stops early, because a thousand large records need not fit into memory."""
+    size_bytes = 0
+    for raw in read_ranges(source, ranges):
+        yield raw
+        if (size_bytes := size_bytes + raw.nbytes) > _SAMPLE_BYTES_MAX:
+            return
 
 
 @dataclass(frozen=True, eq=False, repr=False)

@@ -1,4 +1,4 @@
-"""Where the undecoded records of a topic come from: Klamm's SDK, or confluent-kafka for any other broker."""
+"""Where the undecoded records of a topic come from: Klamm's SDK. `kafka_source.py` imitates it for other brokers."""
 
 from __future__ import annotations
 
@@ -7,21 +7,19 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from itertools import chain
 from operator import attrgetter
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..client import Admin, ConfigResource, ConfigResourceType, Consumer, ConsumerRebalanceListener
+from ..client import Admin, ConfigResource, ConfigResourceType, Consumer
 from ..client.arguments import CommonArguments
 from ..client.consume.collector import without_collector
 from ..client.consume.consumer_core import Polled
 from ..client.structs import Partition
 from ..proto.build_info import IS_COMPILED
-from ..proto.errors import KafkaConfigurationError, KafkaTimeoutError, OffsetOutOfRangeError
+from ..proto.errors import KafkaTimeoutError, OffsetOutOfRangeError
 from ..proto.identifiers import TopicPartition
-from .raw import HEADERS as HEADERS
-from .raw import RAW as RAW
 from .raw import from_lists
 from .raw_reader import RawReader
 
@@ -29,39 +27,14 @@ _POLL_MS: Final = 50
 """Short, because a poll that only skips markers returns nothing, and so waits for all of its time."""
 
 
-def open_source(
-    *,
-    kafka: Mapping[str, Any] | None = None,
-    group_id: str | None = None,
-    listener: ConsumerRebalanceListener | None = None,
-    **arguments: Any,
-) -> Source:
-    """Connects with the SDK's `arguments`, or with confluent-kafka if `kafka` has its settings.
-
-    :raises KafkaConfigurationError: a setting is not valid, or confluent-kafka is not installed
-    """
-    if kafka is None:
-        return Source(group_id, listener, arguments)
-    try:
-        from .kafka_source import KafkaSource
-    except ModuleNotFoundError as error:
-        raise KafkaConfigurationError("kafka: this needs a library; run `pip install confluent-kafka`") from error
-    return cast(Source, KafkaSource(kafka, group_id, listener))
-
-
 class Source(Consumer):
     """A consumer that returns columns. It reads committed records, and never resets or commits an offset by itself."""
 
-    def __init__(self, group_id: str | None, listener: ConsumerRebalanceListener | None, arguments: Any) -> None:
+    def __init__(self, **arguments: Any) -> None:
         fixed = {"isolation_level": "read_committed", "auto_offset_reset": "none", "enable_auto_commit": False}
-        super().__init__(**{"max_poll_records": 100_000, **arguments, **fixed, "group_id": group_id})
+        super().__init__(**{"max_poll_records": 100_000, **arguments, **fixed})
         self.api_timeout_ms = self._config.default_api_timeout_ms
-        self._listener = listener
         self._admin_arguments = {name: arguments[name] for name in arguments.keys() & CommonArguments.__annotations__}
-
-    def subscribe(self, topics: Any = (), pattern: str | None = None, listener: Any = None) -> None:
-        """Like `Consumer.subscribe`, by default with the listener that `open_source` got."""
-        super().subscribe(topics, pattern, listener or self._listener)
 
     def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
         """Like `Consumer.position`, without a call to the event loop if the position is known."""

@@ -119,9 +119,9 @@ class Sink(ConsumerRebalanceListener):
         # With a part of the UUID, sinks of tables that have the same name in two catalogs are in two groups.
         group = f"klamm-sink-{self._progress.table}-{self._table.iceberg.metadata.table_uuid.hex[-8:]}"
         logger.info("Writing %s to %s, in the group %s", self._topic, self._table.iceberg.location(), group)
-        with self._connection.source(group_id=group, listener=self) as self._source:
+        with self._connection.source(group_id=group) as self._source:
             ends = self._source.end_offsets(names) if until_end else {}
-            self._source.assign(names) if until_end else self._source.subscribe([self._topic])
+            self._source.assign(names) if until_end else self._source.subscribe([self._topic], listener=self)
             attempts = _ATTEMPTS_UNTIL_END if until_end else math.inf
             self._due_s, self._is_running = time.monotonic() + self.every_s, True
             try:

@@ -12,7 +12,9 @@ from klamm.client import Admin, ConsumerRebalanceListener, NewTopic, Producer, T
 from klamm.client.operations.reading import offsets_of_range, partitions_of
 from klamm.client.operations.record_range import parse_offset_range
 from klamm.deploy.local import LocalCluster
-from klamm.tables.source import RAW, open_source, read_ranges
+from klamm.tables.connection import Connection
+from klamm.tables.raw import RAW
+from klamm.tables.source import read_ranges
 
 pytestmark = pytest.mark.integration
 
@@ -37,7 +39,7 @@ def cluster() -> Iterator[LocalCluster]:
                         producer.send("orders", value, key=key, headers=headers, partition=partition)
                 producer.flush()
                 end()
-        with open_source(bootstrap_servers=cluster.bootstrap_servers) as source:
+        with Connection(bootstrap_servers=cluster.bootstrap_servers).source() as source:
             wait_for(lambda: source.end_offsets([FIRST, SECOND]) == {FIRST: 8, SECOND: 8})
         admin.delete_records({SECOND: 1})
         yield cluster
@@ -46,8 +48,8 @@ def cluster() -> Iterator[LocalCluster]:
 @pytest.fixture(params=["sdk", "kafka"])
 def connect(cluster: LocalCluster, request: pytest.FixtureRequest) -> Callable[..., Any]:
     if request.param == "sdk":
-        return partial(open_source, bootstrap_servers=cluster.bootstrap_servers, fetch_max_wait_ms=10)
-    return partial(open_source, kafka={"bootstrap.servers": cluster.kafka_bootstrap_servers, "fetch.wait.max.ms": 10})
+        return partial(Connection(bootstrap_servers=cluster.bootstrap_servers).source, fetch_max_wait_ms=10)
+    return Connection(kafka={"bootstrap.servers": cluster.kafka_bootstrap_servers, "fetch.wait.max.ms": 10}).source
 
 
 def rows(source: Any, ranges: dict[TopicPartition, tuple[int, int]]) -> list[dict[str, Any]]:
@@ -101,8 +103,8 @@ def test_a_member_starts_where_its_listener_says(connect: Callable[..., Any], re
             offsets.extend(batch["_offset"].to_pylist())
         return [source.position(name) for name in source.assignment()] == [8, 8]
 
-    with connect(group_id=request.node.name, listener=Start()) as source:
-        source.subscribe(["orders"])
+    with connect(group_id=request.node.name) as source:
+        source.subscribe(["orders"], listener=Start())
         wait_for(is_at_end)
         source.commit({FIRST: 8})
     assert offsets == [4, 4]

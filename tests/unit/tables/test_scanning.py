@@ -113,6 +113,13 @@ def test_the_sample_has_both_ends_and_looks_behind_markers(source: Source) -> No
     assert scan("t", sample_size=2).schema.names[:2] == ["a", "b"]
 
 
+def test_a_sample_of_large_records_ends_early(source: Source, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.tables.scanning._SAMPLE_BYTES_MAX", 1000)
+    source.logs = {TopicPartition("t", 0): [(None, b"x" * 1000)] * 1000}
+    whole = scan("t")
+    assert (source.polls, len(pa.table(whole))) == (2, 1000)
+
+
 @pytest.mark.parametrize("is_terminal", [True, False])
 def test_only_a_terminal_gets_a_bar(source: Source, monkeypatch: pytest.MonkeyPatch, is_terminal: bool) -> None:
     monkeypatch.setenv("TERM", "xterm")
