@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import logging
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final, Literal, NamedTuple, cast
@@ -24,6 +25,7 @@ OnError = Literal["raise", "keep"]
 _EXAMPLES_MAX: Final = 5000
 _SCHEMA_NOT_FOUND: Final = 40403
 _NO_MESSAGE: Final = "does not begin with the indexes of one of its schema's messages"
+_NO_REGISTRY: Final = "The values of %s seem to name schemas, but no registry is known. Give its URL to decode them."
 _TOO_NEW: Final = "has fields or types that the columns lack; scan again, if need be with a larger sample_size"
 
 
@@ -51,6 +53,8 @@ class Decoder:
             raise ValueError(f'on_error must be "raise" or "keep", not {on_error!r}')
         if timezone is not None:
             pc.assume_timezone(pa.array([0], pa.timestamp("s")), timezone)  # refuses an unknown name
+        if not (registry or schema) and sample and pc.all(pc.starts_with(sample["_value"], b"\0\0")).as_py():
+            logging.getLogger(__name__).warning(_NO_REGISTRY, topic)
         self._topic, self._prefix, self._on_error = topic, prefix, on_error
         self._key = _Contents(topic, "key", registry, None, timezone)
         self._value = _Contents(topic, "value", registry, None if schema is None else _given(schema), timezone)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import logging
 import time
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
@@ -24,9 +23,6 @@ from .source import Source, read_ranges
 
 Ranges = dict[TopicPartition, tuple[int, int]]
 _SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
-_NO_REGISTRY: Final = (
-    "The values of %s seem to name schemas, but no registry is known. Pass registry_url to decode them."
-)
 
 
 def scan(
@@ -71,8 +67,6 @@ def scan(
     chosen = [name for name in names if partitions is None or name.partition in partitions]
     ranges = {name: (starts[name], max(starts[name], (ends or starts)[name])) for name in chosen}
     registry, sample = (None, None) if raw else (link.registry(), _sample(link, ranges, sample_size))
-    if not (raw or registry or schema) and sample and pc.all(pc.starts_with(sample["_value"], b"\0\0")).as_py():
-        logging.getLogger(__name__).warning(_NO_REGISTRY, topic)
     decoder = Decoder(
         topic, registry, schema=schema, prefix=prefix, on_error=on_error, timezone=timezone, sample=sample
     )

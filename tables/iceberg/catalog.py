@@ -65,7 +65,11 @@ class FolderCatalog(SqlCatalog):  # type: ignore[misc]
         It looks at the catalog again after it has written the hint, so a slow process never leaves an older one.
         """
         while True:
-            table = super().load_table(identifier)
+            try:
+                table = super().load_table(identifier)
+            except FileNotFoundError as error:
+                advice = "if the table's folder was moved or deleted, put it back or choose another table"
+                raise FileNotFoundError(f"{advice}: {error}") from None
             if not table.metadata_location.startswith(f"{self._url}/"):  # it would write to the original's files
                 raise SinkError(f"the folder was moved or copied, but its table is still at {table.location()}")
             newest = Path(table.metadata_location.removeprefix("file://"))

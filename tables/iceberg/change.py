@@ -21,14 +21,9 @@ from pyiceberg.manifest import DataFile
 from pyiceberg.table import FileScanTask, Table, Transaction
 from pyiceberg.table.snapshots import Operation, Summary
 from pyiceberg.table.update import AssertTableUUID, update_table_metadata
-from pyiceberg.utils.bin_packing import ListPacker
 
 from .catalog import file_id
 
-FILE_BYTES: Final = 256 << 20
-"""The size in memory up to which files are rewritten together."""
-ARROW_BYTES: Final = "klamm.arrow-bytes"
-"""In a snapshot's summary: the size in memory of the rows that it adds."""
 _ATTEMPTS: Final = 10
 
 
@@ -67,16 +62,6 @@ class Change(Transaction):  # type: ignore[misc]
 
     def files(self) -> list[FileScanTask]:
         return list(self._scan().plan_files())
-
-    def bytes_in_memory(self) -> Callable[[FileScanTask], int]:
-        """Returns a function that estimates it for a file. Compression makes the size on disk a bad measure."""
-        summaries = [each.summary for each in self._table.snapshots() if each.summary and each.summary[ARROW_BYTES]]
-        size, rows = (sum(int(each[key] or 0) for each in summaries) for key in (ARROW_BYTES, "added-records"))
-        return lambda task: max(task.file.file_size_in_bytes, task.file.record_count * size // max(1, rows))
-
-    def in_groups(self, tasks: Sequence[FileScanTask]) -> list[list[FileScanTask]]:
-        """Divides files into groups that fit into memory."""
-        return list(ListPacker(FILE_BYTES, 1, False).pack(tasks, self.bytes_in_memory()))
 
     def read(self, tasks: Sequence[FileScanTask], *columns: str) -> pa.Table:
         """Returns the rows of files, by default with all columns."""

@@ -54,6 +54,8 @@ def _fitted(values: pa.Array, column: pa.DataType | None) -> pa.Array:
     values = pa.concat_arrays([values])  # `values` and `items` of a slice also have what is outside it
     if pa.types.is_map(kind):
         keys = _fitted(values.keys, None if column is None else column.key_type)
+        if column is not None and keys.type == _WIDER.get(column.key_type):  # Iceberg cannot widen keys
+            raise _ConflictError
         items = _fitted(values.items, None if column is None else column.item_type)
         return pa.MapArray.from_arrays(values.offsets, keys, items, mask=values.is_null())
     items = _fitted(values.values, None if column is None else column.value_type)
@@ -82,6 +84,8 @@ def _fitted_primitive(values: pa.Array, column: pa.DataType | None) -> pa.Array:
     # pyiceberg would also accept another scale, after which the old files mean other numbers.
     if pa.types.is_decimal(kind) and pa.types.is_decimal(column) and kind.scale == column.scale:
         return values
+    if values.null_count == len(values):  # the type that was inferred for JSON's null is only a guess
+        return pa.nulls(len(values), column)
     if pa.types.is_integer(kind) and column == pa.float64():
         with suppress(pa.ArrowInvalid):  # a number would be rounded
             return values.cast(column)

@@ -13,7 +13,8 @@ import re
 import threading
 import time
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack, suppress
+from contextlib import nullcontext, suppress
+from functools import partial
 from itertools import count
 from typing import Any, Final, Unpack
 
@@ -40,6 +41,8 @@ COMMIT_BYTES: Final = 128 << 20
 _POLL_MS: Final = 200
 _FEW_ATTEMPTS: Final = 4
 _ATTEMPTS_UNTIL_END: Final = 20
+_OWN: Final = "klamm's own column "
+"""The decoder's prefix. With the user's, a single record with a field such as `_key` would stop the sink for good."""
 _NOT_DECODED: Final = "the value is not a JSON object and names no known schema; is the schema registry configured?"
 
 
@@ -78,14 +81,14 @@ def sink(
     """
     if not every_s > 0:
         raise KafkaConfigurationError("the time between commits must be more than 0")
+    if not prefix or "." in prefix:
+        raise KafkaConfigurationError("the prefix must not be empty or have a dot, which is for nested fields")
     name = table or re.sub(r"\W", "_", topic)
     progress = Progress(topic, name if "." in name else f"{NAMESPACE}.{name}")
-    with ExitStack() as stack:
-        if metrics is not None:
-            stack.enter_context(progress.served_at(metrics))
-        running = Sink(Connection(**arguments), progress, stop or threading.Event(), prefix, schema)
-        running.every_s, running.upkeep, running.skip_missing = every_s, upkeep, skip_missing
-        running.timezone = timezone
+    decoding = {"schema": schema, "timezone": timezone, "prefix": _OWN, "on_error": "keep"}
+    running = Sink(Connection(**arguments), progress, stop or threading.Event(), prefix, decoding)
+    running.every_s, running.upkeep, running.skip_missing = every_s, upkeep, skip_missing
+    with nullcontext() if metrics is None else progress.served_at(metrics):
         running.run(catalog, upsert, until_end)
     return progress
 
@@ -96,11 +99,10 @@ class Sink(ConsumerRebalanceListener):
     every_s: float
     upkeep: bool
     skip_missing: bool
-    timezone: str | None
 
-    def __init__(self, connection: Connection, progress: Progress, stop: threading.Event, prefix: str, schema: Any):
+    def __init__(self, connection: Connection, progress: Progress, stop: threading.Event, prefix: str, decoding: Any):
         self._connection, self._progress, self._stop = connection, progress, stop
-        self._topic, self._prefix, self._schema = progress.topic, prefix, schema
+        self._topic, self._prefix, self._decoding = progress.topic, prefix, decoding
         self._decoder: Decoder | None = None
         self._errors: SinkTable | None = None
         # The batches are exactly the records from `_begun` to `_reached`, which have the same partitions.
@@ -136,6 +138,7 @@ class Sink(ConsumerRebalanceListener):
                 self._is_running = False
 
     def _open(self, catalog: str | os.PathLike[str] | Catalog, names: list[TopicPartition]) -> None:
+        Decoder(self._topic, None, **self._decoding)  # refuses a wrong option now, and not at the first commit
         self._catalog = open_catalog(catalog)
         self._table = self._table_named(self._progress.table, self._upsert)
         if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
@@ -198,7 +201,6 @@ class Sink(ConsumerRebalanceListener):
 
     def _rewind(self) -> None:
         """Goes on from the table's offsets. A partition that is newer than the table begins at 0."""
-        self._check_topic()
         names, stored = sorted(self._source.assignment()), self._table.offsets()
         starts, ends = self._source.beginning_offsets(names), self._source.end_offsets(names)
         begun, reached = {}, {}
@@ -219,7 +221,8 @@ class Sink(ConsumerRebalanceListener):
         self._report()
 
     def _commit(self) -> None:
-        self._check_topic()
+        if self._source.topic_id(self._topic) != self._topic_id:
+            raise SinkError(f"{self._topic} was deleted and created again; choose another table")
         if moved := {partition: at for partition, at in self._reached.items() if at != self._begun[partition]}:
             raw = pa.concat_batches(self._batches) if self._batches else None
             rows, bad = (None, 0) if raw is None else self._rows_of(raw)
@@ -228,12 +231,13 @@ class Sink(ConsumerRebalanceListener):
                 self._progress.records += len(raw or ())
                 self._progress.bad_records += bad
                 logger.info("Committed %d records%s", len(raw or ()), f", {bad} of them bad" if bad else "")
-                self._begun = self._reached
             else:
                 logger.info("Another sink was faster; going on from the table's offsets")
                 self._progress.refused_commits += 1
-                self._begun, self._reached, self._must_rewind = {}, {}, True
-            self._batches, self._bytes = [], 0
+            self._begun, self._batches, self._bytes = self._reached, [], 0
+        stored = self._table.offsets()  # they differ after a refusal, and after a rollback even of an idle partition
+        if any(stored.get(partition, 0) != at for partition, at in self._begun.items()):
+            self._begun, self._reached, self._must_rewind = {}, {}, True
         self._report()
         if self.upkeep and 0 in self._begun:
             try:
@@ -248,9 +252,9 @@ class Sink(ConsumerRebalanceListener):
         """Returns the rows for the table, and how many records are bad. For upserts, it stores those first."""
         prefix, error = self._prefix, f"{self._prefix}error"
         decoder = self._decoder.extended_for(raw) if self._decoder else self._new_decoder(raw)
-        rows = storable(decoder.decode(raw), raw["_value"], prefix)
+        rows = storable(decoder.decode(raw).rename_columns(self._columns_of(decoder)), raw["_value"], prefix)
         why = rows[error]
-        if decoder.schema.names[0] != f"{prefix}partition":  # it has found fields; otherwise it gets another chance
+        if _has_fields(decoder):  # otherwise it gets another chance
             self._decoder = decoder
         elif self._table.has_fields():
             why = pc.coalesce(why, pc.if_else(raw["_value"].is_valid(), _NOT_DECODED, None))
@@ -267,12 +271,17 @@ class Sink(ConsumerRebalanceListener):
         return rows.append_column(f"{prefix}raw_key", raw["_key"]).filter(why.is_null()).drop_columns(error), bad
 
     def _new_decoder(self, sample: pa.RecordBatch) -> Decoder:
-        options = {"schema": self._schema, "prefix": self._prefix, "timezone": self.timezone}
-        return Decoder(self._topic, self._connection.registry(), on_error="keep", sample=sample, **options)
+        new = partial(Decoder, self._topic, self._connection.registry(), **self._decoding)
+        if not _has_fields(decoder := new(sample=sample)) and self._table.has_fields():  # most of the sample is bad
+            return new(sample=sample.filter(pc.match_substring_regex(sample["_value"], r"^\s*\{")))
+        return decoder
 
-    def _check_topic(self) -> None:
-        if self._source.topic_id(self._topic) != self._topic_id:
-            raise SinkError(f"{self._topic} was deleted and created again; choose another table")
+    def _columns_of(self, decoder: Decoder) -> list[str]:
+        """A field with the name of one of the sink's own columns gets a suffix, as in `_key_field`."""
+        names = decoder.schema.names
+        own = {name: name.replace(_OWN, self._prefix) for name in names if name.startswith(_OWN)}
+        taken = {*own.values(), f"{self._prefix}raw_key", f"{self._prefix}timestamp_day"}
+        return [own.get(name, f"{name}_field" if name in taken else name) for name in names]
 
     def _report(self) -> None:
         """Copies the table's offsets to the group, where the console and `klamm groups` see them."""
@@ -287,3 +296,7 @@ class Sink(ConsumerRebalanceListener):
 
     def _names(self, partitions: Iterable[int]) -> list[TopicPartition]:
         return [TopicPartition(self._topic, partition) for partition in partitions]
+
+
+def _has_fields(decoder: Decoder) -> bool:
+    return not decoder.schema.names[0].startswith(_OWN)

@@ -23,9 +23,9 @@ from pyiceberg.transforms import DayTransform
 from pyiceberg.types import IntegerType, LongType, NestedField, TimestamptzType
 
 from . import SinkError
-from .change import ARROW_BYTES, Change, commit
+from .change import Change, commit
 from .columns import fitted
-from .upkeep import OFFSETS, SNAPSHOTS_KEPT, Upkeep
+from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep
 
 _OFFSET: Final = "klamm.offset."
 _PROPERTIES: Final = {
@@ -128,13 +128,12 @@ class SinkTable:
     def _remove(self, change: Change, keys: pa.Array, summary: Mapping[str, str]) -> None:
         """Rewrites the files with these keys. pyiceberg's `delete` is slow for many keys."""
         columns = self._column("partition"), self._column("raw_key")
-        old = [
-            each for each in change.files() if pc.any(pc.is_in(self._keys(change.read([each], *columns)), keys)).as_py()
-        ]
-        new = []
-        for group in change.in_groups(old):
-            rows = change.read(group)
-            new += change.write(rows.filter(pc.invert(pc.is_in(self._keys(rows), keys))))
+        old, new = [], []
+        for task in change.files():
+            is_changed = pc.is_in(self._keys(change.read([task], *columns)), keys)
+            if pc.any(is_changed).as_py():
+                old.append(task)
+                new += change.write(change.read([task]).filter(pc.invert(is_changed)))
         if old:
             change.replace(old, new, summary, same_rows=False)
 
@@ -155,5 +154,4 @@ class SinkTable:
 
     def maintain(self) -> None:
         """Merges small files, expires snapshots and deletes unused files, after every 20 snapshots."""
-        self.offsets()  # other sinks' commits count too
         self._upkeep.run_if_due()

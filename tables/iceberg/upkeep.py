@@ -19,15 +19,20 @@ from pyiceberg.io.pyarrow import PyArrowFileIO
 from pyiceberg.table import FileScanTask, Table
 from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.table.update import AssertRefSnapshotId, RemoveSnapshotsUpdate
+from pyiceberg.utils.bin_packing import ListPacker
 
 from .catalog import file_mark
-from .change import FILE_BYTES, Change, commit
+from .change import Change, commit
 
 OFFSETS: Final = "klamm.offsets"
 """In the summary of each snapshot that a sink writes."""
+ARROW_BYTES: Final = "klamm.arrow-bytes"
+"""In a snapshot's summary: the size in memory of the rows that it adds."""
 SNAPSHOTS_KEPT: Final = "history.expire.min-snapshots-to-keep"
 _LAST_UPKEEP: Final = "klamm.upkeep.sequence-number"
 _SNAPSHOTS_BETWEEN: Final = 20
+_FILE_BYTES: Final = 256 << 20
+"""The size in memory up to which files are merged."""
 _DAY_S: Final = 24 * 3600
 
 
@@ -63,16 +68,16 @@ class Upkeep:
 
     def _compact(self) -> None:
         reader = Change(self._table.refresh())
-        size, by_partition = reader.bytes_in_memory(), defaultdict(list)
+        size, by_partition = _bytes_in_memory(self._table), defaultdict(list)
         for task in sorted(reader.files(), key=lambda task: task.file.record_count):
-            if size(task) < FILE_BYTES // 2:
+            if size(task) < _FILE_BYTES // 2:
                 by_partition[task.file.spec_id, task.file.partition].append(task)
         groups = []
         for tasks in by_partition.values():
             # A file waits until as many rows have arrived as it has, so that a row is rewritten only a few times.
             while tasks and tasks[-1].file.record_count > sum(task.file.record_count for task in tasks[:-1]):
                 tasks.pop()
-            groups += [group for group in reader.in_groups(tasks) if len(group) > 1]
+            groups += [group for group in ListPacker(_FILE_BYTES, 1, False).pack(tasks, size) if len(group) > 1]
         old = [task for group in groups for task in group]
         new = [file for group in groups for file in reader.write(reader.read(group))]
 
@@ -144,6 +149,13 @@ class Upkeep:
                 contents[path] = [entry.data_file.file_path for entry in manifest.fetch_manifest_entry(self._table.io)]
             paths.update((path, *contents[path]))
         return {_name(path): path for path in paths}
+
+
+def _bytes_in_memory(table: Table) -> Callable[[FileScanTask], int]:
+    """Returns a function that estimates it for a file. Compression makes the size on disk a bad measure."""
+    summaries = [each.summary for each in table.snapshots() if each.summary and each.summary[ARROW_BYTES]]
+    size, rows = (sum(int(each[key] or 0) for each in summaries) for key in (ARROW_BYTES, "added-records"))
+    return lambda task: max(task.file.file_size_in_bytes, task.file.record_count * size // max(1, rows))
 
 
 def _expirable(metadata: Any) -> list[Any]:

@@ -168,7 +168,9 @@ def test_the_command_writes_a_complete_file_or_none(local: LocalCluster, tmp_pat
 
 @pytest.mark.full
 @pytest.mark.timeout(400)
-def test_apache_kafka_gives_the_same_rows(local: LocalCluster, kafka: Any) -> None:
+def test_apache_kafka_gives_the_same_rows(local: LocalCluster, kafka: Any, tmp_path: Path) -> None:
+    from klamm.tables import sink
+
     servers, url = kafka.servers, local.registry_urls[0]
     connection: dict[str, Any] = {"kafka": {"bootstrap.servers": servers}, "registry_url": url}
     fill(servers, url, "kafka-", connection)
@@ -176,4 +178,7 @@ def test_apache_kafka_gives_the_same_rows(local: LocalCluster, kafka: Any) -> No
         assert rows(scan(f"kafka-{form}", **connection)) == ROWS
     assert rows(*scan("kafka-avro", latest=True, **connection).split(2)) == ROWS[8:]
     assert rows(scan("kafka-avro", offset="-1", **connection)) == ROWS[10:]
+    for count in (len(ROWS), 0):
+        assert sink("kafka-avro", tmp_path, until_end=True, **connection).records == count
+    assert rows(*map(pyarrow.parquet.read_table, tmp_path.rglob("*.parquet"))) == ROWS
     check_deleted_records(servers, "kafka-json", partial(scan, **connection))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import os
 import signal
@@ -19,12 +20,14 @@ from urllib.request import urlopen
 import polars
 import pytest
 import yaml
+from harness.console_browser import browser
 from harness.free_ports import free_range
 from harness.iceberg import read_twice
 from harness.klamm_command import KLAMM, run_klamm
 from harness.samples import run_shell, sample
 from harness.waiting import wait_for
 from klamm.client import Admin, NewTopic, Producer, TopicPartition
+from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
 from klamm.tables import sink
 from klamm.tables.iceberg import SinkError
@@ -56,10 +59,24 @@ class Topic:
     def read(self, *columns: str) -> list[tuple[Any, ...]]:
         return read_twice(self.lake / "orders", *columns)
 
+    def table(self) -> Any:
+        return FolderCatalog(self.lake).load_table("default.orders")
+
+    def group(self) -> str:
+        return f"klamm-sink-default.orders-{self.table().metadata.table_uuid.hex[-8:]}"
+
     def group_offsets(self) -> list[int]:
-        uuid = FolderCatalog(self.lake).load_table("default.orders").metadata.table_uuid
-        found = self.admin.list_consumer_group_offsets(f"klamm-sink-default.orders-{uuid.hex[-8:]}")
+        found = self.admin.list_consumer_group_offsets(self.group())
         return [found[name].offset for name in sorted(found)]
+
+    async def console_pages(self, *paths: str) -> list[str]:
+        visitors = Visitors({"bootstrap_servers": self.servers}, None, with_login=False)
+        async with browser(visitors) as client:
+            try:
+                await client.get(f"/?token={visitors.token}")
+                return [(await client.get(path)).text for path in paths]
+            finally:
+                await visitors.close()
 
 
 @pytest.fixture(scope="module")
@@ -84,10 +101,51 @@ def test_the_command_goes_on_where_the_table_ends_and_keeps_bad_records(topic: T
         done = run_klamm(*command, is_known=True)
         assert done.returncode == 0, done.stderr
         assert ("bad" in done.stdout) == (b"no JSON" in values)
-    rows = FolderCatalog(topic.lake).load_table("default.orders").scan().to_arrow().sort_by("_offset").to_pydict()
+    rows = topic.table().scan().to_arrow().sort_by("_offset").to_pydict()
     assert (rows["n"], rows["item"]) == ([1, None, 2, None], [None, None, "tea", None])
     assert (rows["_value"], rows["_deleted"]) == ([None, b"no JSON", None, None], [False, False, False, True])
     assert topic.group_offsets() == [4, 0]
+    topic.send({"n": 3}, {"n": 4}, {"n": 5})
+    of_topic, of_group = asyncio.run(topic.console_pages("/topics/orders", f"/groups/{topic.group()}"))
+    assert f"{topic.group()}</a> (lag 3)" in of_topic
+    assert "<strong>3 records</strong>" in of_group
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_a_field_with_the_name_of_a_column_does_not_stop_the_sink(topic: Topic, policy: str) -> None:
+    topic.create(policy)
+    fields = {"_key": "mine", "_deleted": True, "_raw_key": 1, "_timestamp_day": 2}
+    topic.send(fields, key=b"a")
+    topic.sink()
+    assert topic.read("_key", *(f"{name}_field" for name in fields)) == [(b"a", *fields.values())]
+
+
+@pytest.mark.full
+def test_values_that_need_a_registry_get_a_warning(topic: Topic, caplog: pytest.LogCaptureFixture) -> None:
+    topic.create()
+    topic.send(b"\0\0\0\0\1\2")
+    topic.sink(registry_url="")
+    assert "no registry is known" in caplog.text
+
+
+@pytest.mark.full
+def test_a_running_sink_notices_a_rollback_of_an_idle_partition(topic: Topic) -> None:
+    topic.create()
+    topic.send({"n": 1})
+    topic.sink()
+    stop, empty = threading.Event(), topic.table().snapshots()[0].snapshot_id
+    with ThreadPoolExecutor() as threads:
+        running = threads.submit(topic.sink, until_end=False, every_s=0.1, stop=stop)
+        try:
+            topic.send({"n": 2})
+            wait_for(lambda: topic.group_offsets() == [2, 0], timeout_s=60)
+            topic.table().manage_snapshots().rollback_to_snapshot(empty).commit()
+            wait_for(lambda: topic.table().current_snapshot().snapshot_id != empty, timeout_s=20)
+        finally:
+            stop.set()
+    running.result()
+    assert topic.read("n") == [(1,), (2,)]
 
 
 @pytest.mark.full
@@ -120,6 +178,9 @@ def test_bad_records_of_a_compacted_topic_leave_their_key_alone(topic: Topic) ->
     topic.sink()
     assert topic.read("_key", "n") == [(b"a", 2), (b"c", 4)]
     assert read_twice(topic.lake / "orders_errors", "_key", "_value") == [(b"a", b"no JSON")]
+    topic.send(b"no JSON", {"n": 5}, b"no JSON", key=b"c")  # most of what a new sink sees is bad
+    assert topic.sink().bad_records == 2
+    assert topic.read("_key", "n") == [(b"a", 2), (b"c", 5)]
 
 
 @pytest.mark.full
@@ -218,6 +279,8 @@ def test_the_command_takes_a_named_catalog_and_the_settings_of_confluent_kafka(t
         (["orders", "s3://lake"], "needs a catalog"),
         (["orders", "--catalog", "nowhere"], "nowhere"),
         (["orders", "lake", "--metrics", "x"], "host:port"),
+        (["orders", "lake", "--prefix", "kafka.", "--exit-at-end"], "dot"),
+        (["orders", "lake", "--timezone", "Atlantis", "--exit-at-end"], "Atlantis"),
     ],
 )
 def test_mistakes_get_a_message(topic: Topic, tmp_path: Path, arguments: list[str], problem: str) -> None:

@@ -181,6 +181,22 @@ def test_columns_are_added_and_widened_and_a_conflict_gets_a_second_one(lake: La
     assert lake.read(*columns) == expected
 
 
+def test_a_field_without_values_gets_no_second_column(lake: Lake) -> None:
+    add(table := lake.open(), n=[1], sizes=[[1]], place=[{"x": 1}])
+    columns, unknown = table.iceberg.schema(), pa.nulls(1, pa.string())  # as inferred from JSON's null and []
+    add(table, n=unknown, sizes=pa.array([[]], pa.list_(pa.string())), place=unknown)
+    assert table.iceberg.schema() == columns
+    assert lake.read("n", "sizes", "place") == [(1, [1], {"x": 1}), (None, [], None)]
+
+
+def test_a_map_with_wider_keys_gets_a_second_column(lake: Lake) -> None:
+    table = lake.open()
+    for kind in (pa.int32(), pa.int64()):
+        add(table, m=pa.array([{1: "a"}], pa.map_(kind, pa.string())))
+    found = table.iceberg.scan().to_arrow().sort_by("_offset").select(["m", "m_map"]).to_pydict()
+    assert found == {"m": [[(1, "a")], None], "m_map": [None, [(1, "a")]]}
+
+
 def test_two_writers_add_columns_at_once(lake: Lake) -> None:
     slow, fast = lake.open(), lake.open()
     before_next_commit(slow, lambda: add(fast, 1, b=["b"]))
@@ -305,7 +321,7 @@ def test_a_compaction_that_races_keeps_the_rows_exact(lake: Lake, race: str, off
     for _ in range(3):
         add(table)
     races = {"append": lambda: add(other), "delete": lambda: other.iceberg.refresh().delete("_offset = 1")}
-    before_next_commit(table, races.get(race, other.maintain))
+    before_next_commit(table, races.get(race, lambda: (other.offsets(), other.maintain())))
     table.maintain()
     assert lake.read() == [(0, offset) for offset in offsets]
     assert table.offsets() == {0: 4 if race == "append" else 3}
@@ -321,8 +337,9 @@ def test_the_hint_names_the_newest_commit(lake: Lake) -> None:
     assert lake.read() == [(0, 0), (1, 0)]
 
 
-def test_a_copy_of_the_folder_does_not_write_to_the_original(lake: Lake, tmp_path: Path) -> None:
+@pytest.mark.parametrize("action", [shutil.copytree, shutil.move])
+def test_a_folder_in_another_place_is_refused(lake: Lake, tmp_path: Path, action: Any) -> None:
     add(lake.open())
-    lake.folder = shutil.copytree(lake.folder, tmp_path / "copy")
-    with pytest.raises(SinkError, match="moved or copied"):
+    lake.folder = action(lake.folder, tmp_path / "copy")
+    with pytest.raises((SinkError, FileNotFoundError), match="was moved"):
         lake.open()
