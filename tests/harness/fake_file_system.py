@@ -341,6 +341,8 @@ class FakeFileSystem:
             below = source + "/"
             folders = {source, *[path for path in self.folders.copy() if path.startswith(below)]}
             self.folders -= folders
+            for path in folders:  # a new folder with this name must not get their files in a power cut
+                self._durable_names.pop(path, None)
             self.folders |= {target + path[len(source) :] for path in folders}
             for path in [path for path in self.files.copy() if path.startswith(below)]:
                 self.files[target + path[len(source) :]] = self.files.pop(path)
