@@ -123,12 +123,12 @@ wheels: $(WHEEL_TOOLS)/.made  ## build and try the sdist, the pure wheel and the
 	@ls dist
 
 # Only modules that import something of the system can differ there. Without the others, mypy takes 2 s instead of 12,
-# but knows none of their types. So only its reports of what the system lacks count.
+# but knows none of their types. So only its reports of what the system lacks count, and none about a base class.
 mypy_for = @echo mypy --platform $(1); \
   report=$$($(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --follow-imports skip $$(grep -rlE --include '*.py' \
     '^ *(import|from) (errno|fcntl|mmap|os|psutil|resource|select|selectors|signal|socket|time)( |$$)' \
     $(addprefix .types/klamm/,$(2)))); \
-  if test $$? -gt 1; then echo "$$report"; exit 1; fi; ! echo "$$report" | grep -E '\[(attr-defined|name-defined|call-arg)\]$$'
+  if test $$? -gt 1; then echo "$$report"; exit 1; fi; ! echo "$$report" | grep -v __init_subclass__ | grep -E '\[(attr-defined|name-defined|call-arg)\]$$'
 
 # The generator of the gRPC code is optional, because it needs an old Python.
 check: dev  ## check style, types, layers and the generated gRPC code
