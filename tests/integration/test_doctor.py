@@ -128,7 +128,8 @@ def test_connected_clients_are_listed_until_they_leave(cluster: LocalCluster) ->
             closing(confluent_kafka.Consumer({**settings, "group.id": "guests"})) as consumer,
         ):
             producer.send("lonely", b"record").get(30)
-            consumer.list_topics(timeout=30)
+            # librdkafka closes its first connection once it knows the brokers, and keeps the one to a leader.
+            consumer.get_watermark_offsets(confluent_kafka.TopicPartition("lonely", 0), timeout=30)
             found = {each.client_id: each for each in connected_clients(admin.list_connections("GUEST").connections)}
             text = run_klamm("clients", "--client", "guest", "--bootstrap-servers", servers).stdout
         assert set(found) == {name, "guest-sdk"}
