@@ -167,8 +167,7 @@ def test_json_times_without_a_zone_need_the_users_word(registry: Registry) -> No
 
 @pytest.mark.full
 def test_a_schema_of_polars_describes_json() -> None:
-    import polars as pl
-
+    pl = pytest.importorskip("polars")  # the run with the lowest versions has no DataFrame library
     decoder = Decoder("t", None, schema=pl.Schema({"a": pl.List(pl.String), "b": pl.String}))
     assert rows(decoder, raw(b'{"a": ["x"], "b": "y"}', None), "a", "b") == [(["x"], "y"), (None, None)]
     with pytest.raises(InvalidSchemaError):
