@@ -124,7 +124,7 @@ MUTANTS: Final = (
         rewrite(
             Uploader,
             "prepare_producers",
-            ("try:", "try:\n        await self._host.bucket.get(self.partition.remote.newest[-1].key)"),
+            ("try:", "try:\n        for it in self.partition.remote.newest[-1:]: await self._host.bucket.get(it.key)"),
         ),
         rewrite(Uploader, "_copy", ("writer.end_offset, (writer.end_offset, snapshot)", "writer.end_offset, None")),
     ),
