@@ -263,7 +263,7 @@ class Uploader:
         partition, log, host = self.partition, self._log, self._host
         objects = [each for each in earlier if end_of(each) > start]
         removed_below, truncations = log.state.removed_below, log.truncations
-        # A long copy goes on after a failed call. If it began anew each time, it might never end.
+        # Resume a long copy after a failed call. If it restarted each time, it might never finish.
         basis = old.generation, start, len(objects), removed_below, truncations
         if self._unfinished[0] == basis:
             objects = self._unfinished[1]
