@@ -200,9 +200,9 @@ class History:
         """Like `PartitionLog.max_timestamp`, in the blocks that begin below an offset."""
         start, newest = self._record().start_offset, 0
         for block in self._blocks(below):
-            if block.base_offset >= start:
+            if block.base_offset > start:
                 newest = max(newest, block.max_timestamp)
-            else:  # its newest record may be deleted
+            else:  # its newest record may be deleted, even if it begins at the start: that can be within a batch
                 found = self._batches(block)
                 newest = max(found.timestamps[bisect_right(found.next_offsets, start) + 1 :], default=0)
         record = None

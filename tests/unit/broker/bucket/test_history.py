@@ -21,6 +21,7 @@ from klamm.broker.log.segments.batch_time import first_record_at
 from klamm.proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from klamm.proto.identifiers import LeaderEpoch
 from klamm.proto.records.batch import batches
+from klamm.proto.records.codec import build_batch, new_builder
 from simulator.machine.bucket import SimulatedBucket
 
 T = TypeVar("T")
@@ -122,6 +123,19 @@ async def test_readers_take_turns_when_their_blocks_do_not_fit(monkeypatch: pyte
     stored.clock.advance(31_000)
     stored.downloads.forget_unused()
     assert stored.downloads.held_bytes == 0
+
+
+@in_event_loop
+async def test_the_newest_record_is_found_in_an_object_that_begins_within_a_batch() -> None:
+    stored, writer, builder = Stored(0), ObjectWriter(1, 0), new_builder(1000)
+    for offset, timestamp in enumerate((900, 200)):
+        builder.append(offset, timestamp, None, b"v", [])
+    writer.data += build_batch(builder, 0)
+    writer.end_block(2, 900, 0, ())
+    writer.finish("at-1", [], ObjectFooter())
+    stored.store.objects[writer.entry.key] = bytes(writer.data)
+    stored.record = RemoteLogRecord(start_offset=1, end_offset=2, newest=[writer.entry])
+    assert await patiently(lambda: stored.history.max_timestamp(2, first_record_at)) == (200, 1)
 
 
 @in_event_loop
