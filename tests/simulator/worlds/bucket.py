@@ -3,6 +3,7 @@
 Producers write to a tiered topic, a plain one and a compacted one. Readers walk through the history on all replicas,
 while nodes and the bucket fail and an operator changes what can be changed. The nodes are repaired first, often while
 the bucket is down. In the end everything must be uploaded and readable, with no orphan and no false alarm.
+Then all disks are lost, and a cluster that is restored from the bucket must have the same records.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from unittest.mock import Mock, patch
 
 from klamm.broker.replication.offset_lookup import epoch_end_offset
@@ -30,6 +31,9 @@ from simulator.oracles.hooks import Hooks
 from simulator.schedule import BUCKET_SETTINGS
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import WALL_BEGIN_MS, BrokerNode, ClusterWorld, Node, simulate
+from simulator.worlds.restore import empty_cluster, machine_of, read, rounds_of, start
+
+T = TypeVar("T")
 
 TOPICS: Final = ("tiered", "tiered", "tiered", "plain", "compacted")
 _BROKER_SETTINGS: Final = {
@@ -76,7 +80,7 @@ class BucketWorld:
     """One history."""
 
     def __init__(self, world: ClusterWorld, hooks: Hooks) -> None:
-        self.world, self.bucket = world, world.bucket
+        self.world, self.bucket, self._hooks = world, world.bucket, hooks
         random = self.random = Random(f"{world.seed} bucket world")
         self.is_lossy = random.random() < 0.3  # unclean elections and power cuts, and therefore no transactions
         self.replicas = min(len(world.brokers), random.choice((1, 2, 2, 2, 3)))
@@ -137,14 +141,15 @@ class BucketWorld:
             self.tasks.append(self._operator.run(world.loop.create_task, self._inject(fault)))
         await self.heal()
         await self.finish()
+        await self.lose_all_disks()
 
     async def _inject(self, fault: Callable[[BucketWorld], Awaitable[None]]) -> None:
         with suppress(KafkaError):
             await fault(self)
 
-    def as_client(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def as_client(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         number = next(self._numbers)
-        task: asyncio.Task[None] = self.world.client(f"client-{number}", number % 200).run(asyncio.create_task, work)
+        task: asyncio.Task[T] = self.world.client(f"client-{number}", number % 200).run(asyncio.create_task, work)
         return task
 
     def new_topic(self, name: str) -> NewTopic:
@@ -494,6 +499,29 @@ class BucketWorld:
         logs = b"".join(it.data for key in oracle.partitions for it in oracle.lineage(key))
         if not self.is_lossy and (lost := [each for each in self.acked if each not in logs]):
             raise Breach(3, f"acknowledged records are lost: {lost}")
+        self.check()
+
+    async def lose_all_disks(self) -> None:
+        """`restore.py` does this under load. Here it follows the operator's changes, forks and recoveries."""
+        world, rounds, names = self.world, rounds_of(self.world), [TopicPartition(each, 0) for each in TOPICS[2:]]
+        before = await self.as_client(read(world, *names))
+        now_ms = WALL_BEGIN_MS + world.loop.now_s * 1000
+        await self.until(lambda: (rounds.current_ms or 0) < now_ms, "B14", "the backup is behind")
+        world.transcript.note("lose all disks")
+        self._hooks.close()
+        self.bucket.on_call = lambda *_: None
+        for node in world.nodes:
+            node.kill()
+        other = empty_cluster(world, 5, range(5, 6))
+        await machine_of(other).restore(rounds._bucket.prefix[:-1])
+        await start(other)
+        async with asyncio.timeout(60):
+            after = await self.as_client(read(other, *names))
+        for found in (before, after):  # compaction may have gone further in one of them
+            found[names[-1]] = {key: value for key, value in dict(found[names[-1]].values()).items() if value}
+        if after != before:
+            offsets = {each.topic: (list(before[each]), list(after[each])) for each in names}
+            raise Breach("B14", f"consumers get other records after a restore: {offsets}")
         self.check()
 
     async def read_all(self, topic: str) -> None:
