@@ -26,11 +26,11 @@ from harness.registry_api import record
 from harness.waiting import wait_for
 from klamm.client import errors
 from klamm.deploy.local import LocalCluster
-from klamm.tables import scan
+from klamm.tables import InvalidRecordError, scan, write
 
 pytestmark = pytest.mark.integration
 
-FORMATS = ("avro", "json", "protobuf")
+FORMATS: Any = ("avro", "json", "protobuf")
 ORDERS = [{"id": number} | ({"note": f"n{number}"} if number % 3 == 2 else {}) for number in range(12)]
 ROWS = [{"id": order["id"], "note": order.get("note")} for order in ORDERS]
 
@@ -182,3 +182,14 @@ def test_apache_kafka_gives_the_same_rows(local: LocalCluster, kafka: Any, tmp_p
         assert sink("kafka-avro", tmp_path, until_end=True, **connection).records == count
     assert rows(*map(pyarrow.parquet.read_table, tmp_path.rglob("*.parquet"))) == ROWS
     check_deleted_records(servers, "kafka-json", partial(scan, **connection))
+
+    frame = pa.Table.from_pylist(ROWS)
+    for form in FORMATS:
+        assert write(f"written-{form}", frame, key="id", format=form, **connection) == len(ROWS)
+        assert rows(scan(f"written-{form}", **connection)) == ROWS
+    unfit = pa.concat_tables([frame, pa.table({"id": [12], "_error": ["bad"]})], promote_options="default")
+    with pytest.raises(InvalidRecordError, match="row 12"):  # after the other rows were acknowledged
+        write("written-avro", unfit, transactional_id="w", **connection)
+    write("written-avro", frame[:1], transactional_id="w", **connection)
+    wait_for(lambda: len(rows(scan("written-avro", **connection))) > len(ROWS))  # the marker follows the commit
+    assert rows(scan("written-avro", **connection)) == [ROWS[0], *ROWS]
