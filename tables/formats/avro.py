@@ -18,13 +18,14 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...proto.records.scan import write_varint
 from ...schemas.avro.model import NO_DEFAULT, Type
 from ...schemas.avro.parser import parse
 from ...schemas.avro.records import EMPTY_ITEMS_MAX, AvroCodec
 from ...schemas.avro.scalars import expectation, json_of, notation, raw_of, shown
 from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from . import ALIASES
-from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts, varint
+from .avro_reader import Blocks, Branches, Cursor, Longs, Node, Spans, Texts
 from .casts import LISTS, cast, fields_of, has_repeated_keys, lists_of, require, taken, unpacked
 
 _DEPTHS: Final = (50, 12, 6, 2)
@@ -45,6 +46,7 @@ _TIMES: Final = {
     # Avro's own duration has no sign, and nothing below milliseconds. Other readers see these as plain numbers.
     **{("long", f"arrow.duration-{word}"): pa.duration(unit) for unit, word in _UNITS.items()},
 }
+_CONTAINERS: Final = {"record": Node, "union": Branches, "array": Blocks, "map": Blocks}
 _SIZES: Final = {"boolean": 1, "float": 4, "double": 8, "string": -1, "bytes": -1}
 _WIDER: Final = (
     dict.fromkeys((pa.int8(), pa.int16(), pa.uint8(), pa.uint16()), pa.int32())
@@ -150,15 +152,13 @@ def _branch_field(branch: _Column, union: Type) -> pa.Field:
 
 
 def _node(column: _Column) -> Node:
-    path, children = column.path, [_node(each) for each in column.children]
-    match column.kind:
-        case "json":
-            return Texts(path, AvroCodec(column.schema).decode_at)
-        case "array" | "map":
-            return Blocks(path, [Node(path, children)])
-        case "record" | "union" | "int" | "long" | "enum":
-            return {"record": Node, "union": Branches}.get(column.kind, Longs)(path, children)
-    return Spans(path, [], _SIZES.get(column.kind, column.schema.size))
+    if column.kind == "json":
+        return Texts(column.path, AvroCodec(column.schema).decode_at)
+    if column.kind in ("int", "long", "enum"):
+        return Longs(column.path, [])
+    if column.kind in _CONTAINERS:
+        return _CONTAINERS[column.kind](column.path, [_node(each) for each in column.children])
+    return Spans(column.path, [], _SIZES.get(column.kind, column.schema.size))
 
 
 def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
@@ -168,8 +168,7 @@ def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
     if isinstance(node, Texts):
         return pa.array([json.dumps(each, ensure_ascii=False, separators=(",", ":")) for each in node.values])
     notes = pa.Array.from_buffers(pa.int64(), len(node.notes) // 8, [None, pa.py_buffer(node.notes.getvalue())])
-    nodes = node.children[0].children if isinstance(node, Blocks) else node.children
-    arrays = [_array(child, each, data) for child, each in zip(column.children, nodes, strict=True)]
+    arrays = [_array(child, each, data) for child, each in zip(column.children, node.children, strict=True)]
     if column.kind == "record":
         return pa.StructArray.from_arrays(arrays, type=column.type) if arrays else pa.repeat(True, node.count)
     if column.kind == "union":
@@ -234,15 +233,15 @@ def _encode_scalars(column: _Column, values: pa.Array) -> list[bytes]:
         if kind == "json":
             return [AvroCodec(schema).encode(json.loads(each)) for each in values.to_pylist()]
         if kind == "enum":
-            return [varint(schema.symbols.index(each)) for each in values.to_pylist()]
+            return [write_varint(schema.symbols.index(each)) for each in values.to_pylist()]
         if kind in ("int", "long"):
-            return list(map(varint, values.view(_PRIMITIVES[kind]).to_pylist()))
+            return list(map(write_varint, values.view(_PRIMITIVES[kind]).to_pylist()))
         if kind in ("boolean", "float", "double"):
             return list(map(struct.Struct("<?" if kind == "boolean" else f"<{kind[0]}").pack, values.to_pylist()))
         raw = values.cast(pa.binary()).to_pylist()
     if kind == "fixed" and set(map(len, raw)) != {schema.size}:
         raise ValueError
-    return raw if kind == "fixed" else [varint(len(each)) + each for each in raw]
+    return raw if kind == "fixed" else [write_varint(len(each)) + each for each in raw]
 
 
 def _encode_records(column: _Column, values: pa.Array) -> list[bytes]:
@@ -263,7 +262,7 @@ def _encode_lists(column: _Column, values: pa.Array) -> list[bytes]:
     arrays = lists.values.flatten() if column.kind == "map" else [lists.values]
     parts = [child.encode(each) for child, each in zip(column.children, arrays, strict=True)]
     items, sizes = map(b"".join, zip(*parts, strict=True)), lists.value_lengths().to_pylist()
-    return [b"".join((varint(size), *islice(items, size), b"\0")) if size else b"\0" for size in sizes]
+    return [b"".join((write_varint(size), *islice(items, size), b"\0")) if size else b"\0" for size in sizes]
 
 
 def _encode_unions(column: _Column, values: pa.Array) -> list[bytes]:
@@ -283,11 +282,11 @@ def _encode_unions(column: _Column, values: pa.Array) -> list[bytes]:
 
 
 def _encode_branches(column: _Column, given: dict[int, pa.Array], count: int) -> list[bytes]:
-    null = next((varint(index) for index, each in enumerate(column.children) if each.kind == "null"), b"")
+    null = next((write_varint(index) for index, each in enumerate(column.children) if each.kind == "null"), b"")
     encoded = [null] * count
     for index, each in given.items():
         values = unpacked(each, column.children[index].type)
-        rows, tag = pc.indices_nonzero(values.is_valid()), varint(index)
+        rows, tag = pc.indices_nonzero(values.is_valid()), write_varint(index)
         values = taken(values, rows) if values.null_count else values
         for row, item in zip(rows.to_pylist(), column.children[index].encode(values), strict=True):
             if encoded[row] != null:

@@ -107,10 +107,9 @@ class Branches(Node):
 
 
 class Blocks(Node):
-    """Notes the number of items up to the end of each array or map."""
+    """Notes the number of items up to the end of each array or map. A map's children read a key and a value."""
 
     def read(self, cursor: Cursor) -> None:
-        item = self.children[0]
         while left := cursor.long(self.path):
             if left > cursor.items_left or left < -cursor.items_left:
                 raise InvalidRecordError(f"{self.path} claims too many items")
@@ -119,10 +118,11 @@ class Blocks(Node):
                 cursor.long(self.path)  # the size of the block
             cursor.items_left -= left
             while left:
-                item.read(cursor)
+                for child in self.children:
+                    child.read(cursor)
                 left -= 1
         self.count += 1
-        write_i64_le(self.notes, item.count)
+        write_i64_le(self.notes, self.children[0].count)
 
 
 class Texts(Node):
@@ -139,14 +139,3 @@ class Texts(Node):
             raise InvalidRecordError(f"{self.path} is cut off")
         self.count += 1
         self.values.append(value)
-
-
-def varint(number: int) -> bytes:
-    """Returns the bytes of an int or a long."""
-    rest = number * 2 if number >= 0 else ~number * 2 + 1
-    written = BytesWriter()
-    while rest > 0x7F:
-        written.append(rest & 0x7F | 0x80)
-        rest >>= 7
-    written.append(rest)
-    return written.getvalue()

@@ -17,13 +17,13 @@ import pytest
 from harness.avro_schemas import for_fastavro, pairs, schema_of
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from klamm.proto.records.scan import write_varint
 from klamm.schemas import avro
 from klamm.schemas.avro.model import Type
 from klamm.schemas.avro.parser import parse
 from klamm.schemas.schema import InvalidRecordError, InvalidSchemaError, Schema
 from klamm.tables.formats import ALIASES
 from klamm.tables.formats.avro import columns, schema_for
-from klamm.tables.formats.avro_reader import varint
 
 NOON = datetime(2026, 1, 31, 12)
 ID = UUID(int=2**127 + 5)
@@ -114,16 +114,16 @@ def test_aliases_are_in_the_metadata() -> None:
     ("node", "data"),
     [
         *(("string", each) for each in (b"", b"\x02\xff", b"\x06\xed\xa0\x80", b"\x04a", b"\x01", b"\0\0")),
-        ("bytes", varint(2**63 - 1)),
+        ("bytes", write_varint(2**63 - 1)),
         *(("long", each) for each in (b"\x80", b"\xff" * 9 + b"\x02", b"\x80" * 10 + b"\0")),
-        ("int", varint(2**31)),
+        ("int", write_varint(2**31)),
         ("boolean", b"\x02"),
         ("double", b"1234567"),
-        *((node, varint(index)) for node in (ENUM, ["null", "int"], []) for index in (-1, 2)),
-        *((CENTS, varint(size) + b"\x7f" * size) for size in (2, 17)),
-        *((logical("int", "time-millis"), varint(each)) for each in (-1, 86_400_000)),
-        *((array("null"), varint(count) + b"\0\0") for count in (2**40, -(2**63))),
-        (array(array(record())), varint(3) + (varint(50_000) + b"\0") * 3 + b"\0"),
+        *((node, write_varint(index)) for node in (ENUM, ["null", "int"], []) for index in (-1, 2)),
+        *((CENTS, write_varint(size) + b"\x7f" * size) for size in (2, 17)),
+        *((logical("int", "time-millis"), write_varint(each)) for each in (-1, 86_400_000)),
+        *((array("null"), write_varint(count) + b"\0\0") for count in (2**40, -(2**63))),
+        (array(array(record())), write_varint(3) + (write_varint(50_000) + b"\0") * 3 + b"\0"),
         (MAP, b"\x04\x02a\x02\x02a\x04\0"),
         (CHAIN, b"\x02\x02"),
         pytest.param(CHAIN, b"\x02" * 100_000 + b"\0", id="deep"),
