@@ -74,6 +74,15 @@ def is_required(field: Any) -> bool:
     return bool(field.is_required if hasattr(field, "is_required") else field.label == Field.LABEL_REQUIRED)
 
 
+def is_packed(field: Any) -> bool:
+    if hasattr(field, "is_packed"):  # since protobuf 5
+        return bool(field.is_packed)
+    if not is_repeated(field) or field.cpp_type in (field.CPPTYPE_STRING, field.CPPTYPE_MESSAGE):
+        return False
+    options, file = field.GetOptions(), FileDescriptorProto.FromString(field.file.serialized_pb)
+    return bool(options.packed if options.HasField("packed") else file.syntax == "proto3")
+
+
 def is_map(field: Any) -> bool:
     return field.message_type is not None and bool(field.message_type.GetOptions().map_entry)
 

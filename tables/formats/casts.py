@@ -92,10 +92,8 @@ def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:
         values = values.cast(pa.float32()) if pa.types.is_float16(values.type) else values
         result = _nearest(values, kind)
         if is_day or pa.types.is_floating(kind) or pa.types.is_floating(values.type):  # Arrow's safe cast rounds these
-            is_rounded = pc.and_(
-                pc.not_equal(_nearest(result, values.type), values), pc.equal(values, values)
-            )  # no NaN
-            require(not is_rounded.true_count, path)
+            is_changed = pc.not_equal(_nearest(result, values.type), values)
+            require(not pc.and_(is_changed, pc.equal(values, values)).true_count, path)  # NaN differs from itself
     except (pa.ArrowException, InvalidRecordError):
         raise InvalidRecordError(f"{path} has a value that would change as {kind}") from None
     return result

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from klamm.schemas.protobuf.descriptors import is_map, is_repeated
 from klamm.schemas.protobuf.files import load
 from klamm.schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
-from klamm.tables.formats import NUMBER, protobuf
+from klamm.tables.formats import NUMBER, protobuf, protobuf_types
 
 pytestmark = pytest.mark.slow
 
@@ -357,7 +357,7 @@ def test_an_interval_of_duckdb_is_a_duration_unless_it_has_months():
 
 
 def test_messages_that_would_expand_to_too_many_columns_become_json_text_deeper_down(monkeypatch):
-    monkeypatch.setattr(protobuf, "_FIELDS_MAX", 100)
+    monkeypatch.setattr(protobuf_types, "FIELDS_MAX", 100)
     levels = "".join(f"message L{at} {{ L{at + 1} a = 1; L{at + 1} b = 2; }}" for at in range(30))
     columns = protobuf.columns(schema_of(f"message M {{ L0 a = 1; }} {levels} message L30 {{}}"))
     row = {"a": {"a": {"a": '{"b":{}}', "b": None}, "b": None}}
