@@ -8,6 +8,7 @@ from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
+from pyiceberg.schema import make_compatible_name
 
 _MICROSECONDS: Final = range(-62_135_596_800 * 10**6, 253_402_300_800 * 10**6)
 """The years 1 to 9999. pyiceberg computes a file's statistics with Python's datetime, which has no others."""
@@ -65,10 +66,12 @@ def _fitted(values: pa.Array, column: pa.DataType | None) -> pa.Array:
 def _fitted_struct(values: pa.StructArray, columns: dict[str, pa.DataType]) -> pa.StructArray:
     names = values.type.names
     fields: dict[str, pa.Array] = {}
+    owners = {make_compatible_name(name): name for name in columns}  # in Parquet files, "a b" is named "a_x20b"
     for own_name, field in zip(names, values.flatten(), strict=True):
         name = own_name.replace(".", "_")  # in Iceberg, dots are for nested fields
         while True:
-            if name and name not in fields and (name == own_name or name not in names):
+            is_free = name and name not in fields and (name == own_name or name not in names)
+            if is_free and owners.setdefault(make_compatible_name(name), name) == name:
                 with suppress(_ConflictError):
                     fields[name] = _fitted(field, columns.get(name))
                     break

@@ -12,7 +12,7 @@ import os
 import re
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from functools import partial
 from itertools import count
@@ -41,8 +41,8 @@ COMMIT_BYTES: Final = 128 << 20
 _POLL_MS: Final = 200
 _FEW_ATTEMPTS: Final = 4
 _ATTEMPTS_UNTIL_END: Final = 20
-_OWN: Final = "klamm's own column "
-"""The decoder's prefix. With the user's, a single record with a field such as `_key` would stop the sink for good."""
+_OWN: Final = os.urandom(16).hex()
+"""The decoder's prefix. With a known one, a single record with a field such as `_key` would stop the sink for good."""
 _NOT_DECODED: Final = "the value is not a JSON object and names no known schema; is the schema registry configured?"
 
 
@@ -81,8 +81,8 @@ def sink(
     """
     if not every_s > 0:
         raise KafkaConfigurationError("the time between commits must be more than 0")
-    if not prefix or "." in prefix:
-        raise KafkaConfigurationError("the prefix must not be empty or have a dot, which is for nested fields")
+    if not prefix.isidentifier():  # other names change in Parquet files, where they could be those of fields
+        raise KafkaConfigurationError("the prefix must be a word such as kafka_, without a dot, a hyphen or a space")
     name = table or re.sub(r"\W", "_", topic)
     progress = Progress(topic, name if "." in name else f"{NAMESPACE}.{name}")
     decoding = {"schema": schema, "timezone": timezone, "prefix": _OWN, "on_error": "keep"}
@@ -218,7 +218,7 @@ class Sink(ConsumerRebalanceListener):
             reached[name.partition] = max(at, starts[name])
             self._source.seek(name, reached[name.partition])
         self._begun, self._reached, self._must_rewind = begun, reached, False
-        self._report()
+        self._report(stored)
 
     def _commit(self) -> None:
         if self._source.topic_id(self._topic) != self._topic_id:
@@ -238,7 +238,7 @@ class Sink(ConsumerRebalanceListener):
         stored = self._table.offsets()  # they differ after a refusal, and after a rollback even of an idle partition
         if any(stored.get(partition, 0) != at for partition, at in self._begun.items()):
             self._begun, self._reached, self._must_rewind = {}, {}, True
-        self._report()
+        self._report(stored)
         if self.upkeep and 0 in self._begun:
             try:
                 for table in filter(None, (self._table, self._errors)):
@@ -281,18 +281,16 @@ class Sink(ConsumerRebalanceListener):
         names = decoder.schema.names
         own = {name: name.replace(_OWN, self._prefix) for name in names if name.startswith(_OWN)}
         taken = {*own.values(), f"{self._prefix}raw_key", f"{self._prefix}timestamp_day"}
-        return [own.get(name, f"{name}_field" if name in taken else name) for name in names]
+        return [own.get(name, f"{name}_field" if name.replace(".", "_") in taken else name) for name in names]
 
-    def _report(self) -> None:
+    def _report(self, stored: Mapping[int, int]) -> None:
         """Copies the table's offsets to the group, where the console and `klamm groups` see them."""
-        names = self._source.assignment() & set(self._names(self._begun))
-        if names:
-            ends = self._source.end_offsets(names)
-            self._progress.lag = sum(ends[name] - self._begun[name.partition] for name in names)
-            try:
-                self._source.commit({name: self._begun[name.partition] for name in names})
-            except KafkaError as error:
-                logger.info("The group's offsets, which only show the lag, were not updated: %s", error)
+        offsets = {name: stored.get(name.partition, 0) for name in self._source.assignment()}
+        self._progress.lag = sum(end - offsets[name] for name, end in self._source.end_offsets(offsets).items())
+        try:
+            self._source.commit(offsets)
+        except KafkaError as error:
+            logger.info("The group's offsets, which only show the lag, were not updated: %s", error)
 
     def _names(self, partitions: Iterable[int]) -> list[TopicPartition]:
         return [TopicPartition(self._topic, partition) for partition in partitions]

@@ -119,6 +119,9 @@ def test_a_field_with_the_name_of_a_column_does_not_stop_the_sink(topic: Topic, 
     topic.send(fields, key=b"a")
     topic.sink()
     assert topic.read("_key", *(f"{name}_field" for name in fields)) == [(b"a", *fields.values())]
+    topic.send({".raw_key": 3, "_timestamp.day": 4, "klamm's own column key": 5}, key=b"b")
+    topic.sink()
+    assert topic.read("_raw_key_field", "_timestamp_day_field", "klamm's own column key")[1] == (3, 4, 5)
 
 
 @pytest.mark.full
@@ -256,6 +259,24 @@ def test_a_sink_that_is_stopped_commits_what_it_has_read(topic: Topic, monkeypat
     step, stop = Sink._step, threading.Event()
     monkeypatch.setattr(Sink, "_step", step_and_stop)
     assert topic.sink(until_end=False, every_s=3600, stop=stop).records == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("through", ["sdk", "kafka"])
+def test_a_sink_without_partitions_has_no_lag(topic: Topic, through: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def step_and_leave(self: Sink) -> None:
+        step(self)
+        if self._progress.lag:
+            topic.send({"n": 2})  # for the next owner
+            self._source.unsubscribe()
+            stop.set()
+
+    topic.create()
+    topic.send({"n": 1})
+    step, stop = Sink._step, threading.Event()
+    monkeypatch.setattr(Sink, "_step", step_and_leave)
+    options = {"kafka": topic.kafka} if through == "kafka" else {}
+    assert topic.sink(until_end=False, stop=stop, **options).lag == 0
 
 
 @pytest.mark.full

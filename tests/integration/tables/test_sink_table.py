@@ -197,6 +197,13 @@ def test_a_map_with_wider_keys_gets_a_second_column(lake: Lake) -> None:
     assert found == {"m": [[(1, "a")], None], "m_map": [None, [(1, "a")]]}
 
 
+def test_fields_with_the_same_name_in_parquet_get_two_columns(lake: Lake) -> None:
+    add(table := lake.open(), **{"a b": [1], "a_x20b": [2], "in": [{"_1": 3}]})
+    add(table, **{"a_x20b": [4], "in": [{"1": 5}]})
+    expected = [(1, 2, {"_1": 3, "1_int64": None}), (None, 4, {"_1": None, "1_int64": 5})]
+    assert lake.read("a b", "a_x20b_int64", "in") == expected
+
+
 def test_two_writers_add_columns_at_once(lake: Lake) -> None:
     slow, fast = lake.open(), lake.open()
     before_next_commit(slow, lambda: add(fast, 1, b=["b"]))
