@@ -144,8 +144,9 @@ class _Records:
         if not self._fields and "value" not in self._own and "deleted" not in self._own:
             raise ValueError("the frame has no column for the values")
         empty = pa.RecordBatch.from_struct_array(pa.nulls(0, pa.struct(schema)))
-        self._values = _Encoder(topic, "value", registry, self._values_in(empty).type, format, message)
-        self._keys = _Encoder(topic, "key", registry, self._keys_in(empty).type, self._values.format)
+        encoder = partial(_Encoder, topic, registry, is_scanned="offset" in self._own)
+        self._values = encoder("value", self._values_in(empty).type, format, message)
+        self._keys = encoder("key", self._keys_in(empty).type, self._values.format)
         if self._keys.columns is None and pa.types.is_floating(self._keys_in(empty).type):
             # pandas makes floats of integers with nulls, and "1.0" is another key than "1".
             raise ValueError(f"key: {self._key} has floats; cast it to integers or strings")
@@ -185,11 +186,13 @@ class _Encoder:
     def __init__(
         self,
         topic: str,
-        part: wire_format.Part,
         registry: RegistryClient | None,
+        part: wire_format.Part,
         of: pa.DataType,
         format: str | None,
         message: str | None = None,
+        *,
+        is_scanned: bool,
     ) -> None:
         self.part, self.format, self._start = part, format, b""
         self.columns: Columns | None = None  # None: bytes stay as they are, and all else becomes text
@@ -206,6 +209,8 @@ class _Encoder:
         if chosen := choose_schema(registry, subject, None):
             schema_id, schema = chosen.id, Resolver(registry).schema(chosen.id, subject)  # needs no Protobuf compiler
         elif pa.types.is_nested(of):
+            if not is_scanned:  # a scan has the type null only if its schema says so
+                _require_types(of, part)
             schema = format_of(SchemaType((format or "avro").upper())).schema_for(of, message or part.title())
             schema_id = register(registry, subject, Draft(schema))[-1].id
         else:
@@ -240,3 +245,11 @@ class _Encoder:
                 raise InvalidRecordError(f"the {self.part} of row {rows[0]} does not fit: {error}") from None
         half = len(rows) // 2
         return self._encoded(columns, values[:half], rows[:half]) + self._encoded(columns, values[half:], rows[half:])
+
+
+def _require_types(of: pa.DataType, path: str) -> None:
+    """A schema that is made from the type null would refuse the values of later frames."""
+    if pa.types.is_null(of):
+        raise InvalidSchemaError(f"{path} has only nulls, so its type is not known; cast it to the type that it needs")
+    for field in map(of.field, range(of.num_fields)):
+        _require_types(field.type, f"{path}.{field.name}")

@@ -12,6 +12,7 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from harness.registry_api import record
 from harness.samples import run_python, run_shell, sample
 from klamm.client.errors import MessageSizeTooLargeError
 from klamm.proto.records.key_hash import partition_for_key
@@ -118,9 +119,9 @@ def test_confluents_deserializers_read_keys_and_values(klamm: Kit, request: pyte
     for form in FORMATS:
         topic = klamm.topic(form)
         write(form, frame, key=["customer"], format=form)
-        [record] = topic.records()
-        assert read(form, MessageField.KEY.value, record.key) == {"customer": "ann"}
-        assert [read(form, MessageField.VALUE.value, record.value)] == frame.to_pylist()
+        [written] = topic.records()
+        assert read(form, MessageField.KEY.value, written.key) == {"customer": "ann"}
+        assert [read(form, MessageField.VALUE.value, written.value)] == frame.to_pylist()
 
 
 @full
@@ -186,6 +187,23 @@ def test_the_latest_schemas_of_the_subjects_are_used(klamm: Kit) -> None:
         write("orders", ORDERS, format="avro", registry_url="")
     with pytest.raises(ValueError, match="no column 'id'"):
         write("orders", ORDERS, key="id")
+
+
+@full
+def test_a_column_without_a_type_gets_into_a_new_schema_only_from_a_scan(klamm: Kit) -> None:
+    frame = pa.table({"count": [1], "note": [None]})
+    for form in FORMATS:
+        for column in ([None], [[]], [{"city": None}]):
+            with pytest.raises(InvalidSchemaError, match=r"note.* cast"):
+                write("orders", frame.set_column(1, "note", [column]), format=form)
+    write("orders", pa.table({"count": [0], "note": ["tea"]}))
+    write("orders", frame)
+    assert rows("orders", "note") == [{"note": "tea"}, {"note": None}]
+    registry = RegistryClient(RegistrySettings(url=klamm.registry_url))
+    registry.request("POST", "/subjects/nulls-value/versions", {"schema": record(count="long", note="null")})
+    write("nulls", frame)
+    write("copy", scan("nulls"))
+    assert rows("copy", "count", "note") == frame.to_pylist()
 
 
 @full
