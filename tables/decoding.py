@@ -18,7 +18,7 @@ from ..schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, Sch
 from ..schemas.wire_format import Part, SchemaId, subject_of
 from .formats import Columns, format_of
 from .framing import Group, by_message, by_schema
-from .raw import HEADERS, RAW
+from .raw import OWN, RAW
 from .versions import Column, Version
 
 OnError = Literal["raise", "keep"]
@@ -63,10 +63,8 @@ class Decoder:
     def _learn(self, raw: pa.RecordBatch) -> None:
         self._key.learn(raw)
         self._value.learn(raw)
-        own = {"partition": pa.int32(), "offset": pa.int64(), "timestamp": pa.timestamp("ms", "UTC")}
-        own |= {each.name: each.type for each in self._key.type} or {"key": pa.binary()}
-        own |= {"headers": HEADERS, "deleted": pa.bool_(), "error": pa.string(), "value": pa.binary()}
-        own = {self._prefix + name: of for name, of in own.items()}
+        keys = {each.name: each.type for each in self._key.type}  # several, if the versions cannot be united
+        own = {self._prefix + name: of for name, of in (OWN | keys).items()}
         if taken := own.keys() & self._value.type.names:
             raise InvalidSchemaError(
                 f"{self._topic} has a field named {min(taken)}; choose another prefix, such as 'kafka_'"
@@ -99,14 +97,11 @@ class Decoder:
         if values is not None:
             fields = (pc.if_else(messages.is_null(), values, None) if key_errors else values).flatten()
             undecoded = pc.if_else(messages.is_valid(), content, None) if errors else pa.nulls(count, pa.binary())
-        own = [
-            raw["_partition"],
-            raw["_offset"],
-            raw["_timestamp"],
-            *([raw["_key"]] if keys is None else keys.flatten()),
-        ]
-        columns = [*fields, *own, raw["_headers"], content.is_null(), messages, undecoded]
-        return pa.RecordBatch.from_arrays(columns, schema=self.schema)
+        own = {name: raw[f"_{name}"] for name in ("partition", "offset", "timestamp", "key", "headers")}
+        own |= {"deleted": content.is_null(), "error": messages, "value": undecoded}
+        if keys is not None:
+            own.update(zip(keys.type.names, keys.flatten(), strict=True))
+        return pa.RecordBatch.from_arrays([*fields, *own.values()], schema=self.schema)
 
 
 class _Writer(NamedTuple):

@@ -1,4 +1,4 @@
-"""The columns of undecoded records."""
+"""The columns that all records have, whatever their schema."""
 
 from __future__ import annotations
 
@@ -9,17 +9,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 HEADERS: Final = pa.list_(pa.struct({"name": pa.string(), "value": pa.binary()}))
-RAW: Final = pa.schema(
-    {
-        "_partition": pa.int32(),
-        "_offset": pa.int64(),
-        "_timestamp": pa.timestamp("ms", "UTC"),
-        "_key": pa.binary(),
-        "_headers": HEADERS,
-        "_value": pa.binary(),
-    }
-)
-"""A record without a timestamp has null, and one without headers has an empty list."""
+OWN: Final = {
+    "partition": pa.int32(),
+    "offset": pa.int64(),
+    "timestamp": pa.timestamp("ms", "UTC"),
+    "key": pa.binary(),
+    "headers": HEADERS,
+    "deleted": pa.bool_(),
+    "error": pa.string(),
+    "value": pa.binary(),
+}
+"""The columns that follow the fields of the value, without their prefix. A decoded key has its own type."""
+RAW: Final = pa.schema({f"_{name}": of for name, of in OWN.items() if name not in ("deleted", "error")})
+"""Undecoded records. A record without a timestamp has null, and one without headers has an empty list."""
 
 
 def from_lists(*columns: Sequence[Any]) -> pa.RecordBatch:
@@ -30,5 +32,5 @@ def from_lists(*columns: Sequence[Any]) -> pa.RecordBatch:
 
 def from_columns(partitions: pa.Array, offsets: pa.Array, times: pa.Array, *contents: pa.Array) -> pa.RecordBatch:
     """Takes the columns in the order of `RAW`. `times` are Kafka's numbers, in which -1 means none."""
-    times = pc.if_else(pc.equal(times, -1), None, times).cast(RAW.types[2])
+    times = pc.if_else(pc.equal(times, -1), None, times).cast(OWN["timestamp"])
     return pa.record_batch([partitions, offsets, times, *contents], schema=RAW)

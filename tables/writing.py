@@ -27,11 +27,10 @@ from ..schemas.subjects import Draft, register
 from .connection import Connection, ConnectionArguments
 from .formats import Columns, format_of
 from .formats.casts import family, taken
+from .raw import OWN
 
 _ROWS_MAX: Final = 20_000
 _BYTES_MAX: Final = 8 << 20
-_OWN: Final = ("partition", "offset", "timestamp", "key", "headers", "deleted", "error", "value")
-_FAMILIES: Final = {"timestamp": "timestamp", "headers": "list", "deleted": "bool", "value": "binary"}
 _PRODUCER: Final[dict[str, Any]] = {
     **FOR_ANY_RECORD,
     "linger_ms": 100,
@@ -133,8 +132,9 @@ class _Records:
         message: str | None,
         prefix: str,
     ) -> None:
-        self._own = {name: prefix + name for name in _OWN if prefix + name in schema.names}
-        for name, wanted in _FAMILIES.items():
+        self._own = {name: prefix + name for name in OWN if prefix + name in schema.names}
+        for name in ("timestamp", "headers", "deleted", "value"):
+            wanted = family(OWN[name])
             if name in self._own and not family(schema.field(prefix + name).type).endswith((wanted, "null")):
                 raise ValueError(f"{prefix}{name} must be of the type {wanted}; to write it as a field, change prefix")
         self._fields = [n for n in schema.names if n not in self._own.values() and not n.startswith("__index_level_")]
@@ -163,7 +163,7 @@ class _Records:
 
     def of(self, rows: pa.RecordBatch, first: int) -> Iterator[tuple[Any, ...]]:
         """Returns the arguments of `Producer.send` for each row. `first` is the number of the first one."""
-        own = {name: rows[self._own[name]] if name in self._own else pa.nulls(len(rows)) for name in _OWN}
+        own = {name: rows[self._own[name]] if name in self._own else pa.nulls(len(rows)) for name in OWN}
         if (bad := pc.index(own["error"].is_valid(), True).as_py()) >= 0:
             raise InvalidRecordError(f"row {first + bad} is a bad record; filter by {self._own['error']} first")
         deleted = own["deleted"].cast(pa.bool_()).fill_null(False)
@@ -176,7 +176,7 @@ class _Records:
             each and [(header["name"], header["value"]) for header in each if header["name"] not in self._stale]
             for each in own["headers"].to_pylist()
         ]
-        times = own["timestamp"].cast(pa.timestamp("ms", "UTC"), safe=False).cast(pa.int64()).to_pylist()
+        times = own["timestamp"].cast(OWN["timestamp"], safe=False).cast(pa.int64()).to_pylist()
         return zip(values, keys, headers, [None] * len(rows), times, strict=True)
 
 
