@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Unpack, cast
 
@@ -47,6 +48,8 @@ class Connection:
         if self.kafka is not None:
             if given:
                 raise KafkaConfigurationError(f"{min(given)} cannot be used with kafka=; put the setting in there")
+            if find_spec("confluent_kafka") is None:
+                raise KafkaConfigurationError("kafka: this needs a library; run `pip install confluent-kafka`")
             servers = self.kafka.get("bootstrap.servers")
         else:
             brokers = parse_bootstrap_servers(given.get("bootstrap_servers"))
@@ -67,10 +70,8 @@ class Connection:
         """Returns a new reader, which is a context manager. `tuning` has further arguments for the SDK's consumer."""
         if self.kafka is None:
             return Source(**self.arguments | tuning | {"group_id": group_id})
-        try:
-            from .kafka_source import KafkaSource
-        except ModuleNotFoundError as error:
-            raise KafkaConfigurationError("kafka: this needs a library; run `pip install confluent-kafka`") from error
+        from .kafka_source import KafkaSource
+
         return cast(Source, KafkaSource(self.kafka, group_id))
 
     def registry(self) -> RegistryClient | None:

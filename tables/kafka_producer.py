@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
-from typing import Any, Final, Self
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Any, Final
 
 import confluent_kafka as ck
 
@@ -32,16 +32,13 @@ class Delivery:
             self.exception = klamm_error(error)
 
 
-class KafkaProducer:
+class KafkaProducer(AbstractContextManager["KafkaProducer"]):
     """Raises Klamm's errors."""
 
     def __init__(self, kafka: Mapping[str, Any], transactional_id: str | None, transaction_timeout_ms: int) -> None:
         own = {"transactional.id": transactional_id, "transaction.timeout.ms": transaction_timeout_ms}
         with klamm_errors():
             self._producer: Any = ck.Producer({**_DEFAULTS, **(own if transactional_id else {}), **kafka})
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self._producer.purge()

@@ -7,8 +7,8 @@ for a partition that it does not fetch yet.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from contextlib import contextmanager
-from typing import Any, Final, Self
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, Final
 from uuid import UUID
 
 import confluent_kafka as ck
@@ -17,7 +17,6 @@ from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[at
 
 from ..client import ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, TopicPartition, errors
 from ..client.consume.positions import EARLIEST, LATEST
-from ..client.structs import GivenOffsets
 from ..proto.errors import error_for
 from .raw import from_lists
 
@@ -60,7 +59,7 @@ def klamm_errors() -> Iterator[None]:
         raise klamm_error(error.args[0]) from None
 
 
-class KafkaSource:
+class KafkaSource(AbstractContextManager["KafkaSource"]):
     """Has the methods of `Source` that scans and sinks use."""
 
     def __init__(self, kafka: Mapping[str, Any], group_id: str | None) -> None:
@@ -74,14 +73,8 @@ class KafkaSource:
         with klamm_errors():
             self._consumer: Any = ck.Consumer(self._settings)
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
     @klamm_errors()
-    def close(self) -> None:
+    def __exit__(self, *_: object) -> None:
         self._consumer.close()
 
     def assign(self, partitions: Iterable[TopicPartition]) -> None:
@@ -137,8 +130,8 @@ class KafkaSource:
         return set(self._paused)
 
     @klamm_errors()
-    def commit(self, offsets: GivenOffsets) -> None:
-        given = [ck.TopicPartition(*name, at if isinstance(at, int) else at.offset) for name, at in offsets.items()]
+    def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
+        given = [ck.TopicPartition(*name, at) for name, at in offsets.items()]
         _checked(self._consumer.commit(offsets=given, asynchronous=False) if given else [])
 
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Any, Final, Unpack
 
@@ -14,14 +14,12 @@ import pyarrow.compute as pc
 from ..client.operations.reading import offsets_of_range, partitions_of
 from ..client.operations.record_range import END, RecordRange, parse_offset_range
 from ..proto.errors import OffsetOutOfRangeError
-from ..proto.identifiers import TopicPartition
 from .connection import Connection, ConnectionArguments
 from .decoding import Decoder, OnError
 from .progress import progress_bar
 from .raw import RAW
-from .source import Source, read_ranges
+from .source import Ranges, Source, read_ranges
 
-Ranges = dict[TopicPartition, tuple[int, int]]
 _SAMPLE_BYTES_MAX: Final = 64 << 20  # at each end
 
 
@@ -148,21 +146,14 @@ class Scan:
         ahead = {name: (start, whole[name][1]) for name, (start, _) in self.ranges.items()} if whole else {}
         total = _length(self.ranges) + _length(ahead)
         with self._connection.source() as source, progress_bar(self.topic, total, self._shows_progress) as advance:
-            winners = _last_offsets(self._read(source, ahead, advance)) if whole else None
-            for raw in self._read(source, self.ranges, advance):
+            winners = _last_offsets(read_ranges(source, ahead, advance)) if whole else None
+            for raw in read_ranges(source, self.ranges, advance):
                 if len(raw := raw if winners is None else _latest(raw, winners)):
                     yield decoder.decode(raw)
             if source.topic_id(self.topic) != self._topic_id:
                 raise OffsetOutOfRangeError(
                     f"topic {self.topic!r} was deleted and created again since the scan was made"
                 )
-
-    def _read(self, source: Source, ranges: Ranges, advance: Callable[[int], None]) -> Iterator[pa.RecordBatch]:
-        done = 0
-        for raw in read_ranges(source, ranges):
-            before, done = done, sum(min(b, source.position(name)) - a for name, (a, b) in ranges.items() if a < b)
-            advance(done - before)
-            yield raw
 
 
 def _length(ranges: Ranges) -> int:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,6 +16,7 @@ from ..client import Admin, ConfigResource, ConfigResourceType, Consumer
 from ..client.arguments import CommonArguments
 from ..client.consume.collector import without_collector
 from ..client.consume.consumer_core import Polled
+from ..client.operations.reading import POLL_TO_END_MS
 from ..client.structs import Partition
 from ..proto.build_info import IS_COMPILED
 from ..proto.errors import KafkaTimeoutError, OffsetOutOfRangeError
@@ -23,8 +24,7 @@ from ..proto.identifiers import TopicPartition
 from .raw import from_lists
 from .raw_reader import RawReader
 
-_POLL_MS: Final = 50
-"""Short, because a poll that only skips markers returns nothing, and so waits for all of its time."""
+Ranges = dict[TopicPartition, tuple[int, int]]
 
 
 class Source(Consumer):
@@ -76,9 +76,12 @@ def _from_records(polled: Polled) -> pa.RecordBatch | None:
     return from_lists(*(list(map(attrgetter(name), rows)) for name in names)) if rows else None
 
 
-def read_ranges(source: Source, ranges: Mapping[TopicPartition, tuple[int, int]]) -> Iterator[pa.RecordBatch]:
+def read_ranges(
+    source: Source, ranges: Ranges, advance: Callable[[int], None] = lambda _: None
+) -> Iterator[pa.RecordBatch]:
     """Reads partitions of one topic, each from its first offset to before its second. No batch is empty.
 
+    :param advance: gets the number of offsets that each poll has passed
     :raises OffsetOutOfRangeError: records of a range have been deleted
     :raises KafkaTimeoutError: no partition has advanced for the source's `default_api_timeout_ms`
     """
@@ -90,10 +93,11 @@ def read_ranges(source: Source, ranges: Mapping[TopicPartition, tuple[int, int]]
     deadline = time.monotonic() + source.api_timeout_ms / 1000
     while positions:
         try:
-            batch = source.poll_batch(_POLL_MS)
+            batch = source.poll_batch(POLL_TO_END_MS)
         except OffsetOutOfRangeError as error:
             raise OffsetOutOfRangeError(f"records were deleted before they could be read: {error}") from None
         moved = {name: now for name, before in positions.items() if (now := source.position(name)) != before}
+        advance(sum(min(now, ranges[name][1]) - positions[name] for name, now in moved.items()))
         positions |= moved
         for name, position in moved.items():
             if position >= (end := ranges[name][1]):

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 Offsets = dict[TopicPartition, int]
 
 _POLL_MS: Final = 500
-_POLL_TO_END_MS: Final = 50
+POLL_TO_END_MS: Final = 50
 """Short, because a poll that only skips markers returns nothing, and so waits for all of its time."""
 _POLL_RECORDS_MAX: Final = 5000
 
@@ -127,7 +127,7 @@ def read_records(
     remaining = count_max
     while remaining != 0 and (ends is None or not _pause_finished(consumer, ends)):
         polled = consumer.poll(
-            timeout_ms=_POLL_MS if ends is None else _POLL_TO_END_MS,
+            timeout_ms=_POLL_MS if ends is None else POLL_TO_END_MS,
             max_records=min(remaining or _POLL_RECORDS_MAX, _POLL_RECORDS_MAX),
         )
         count = _pass_on(consumer, polled, ends, on_record, on_polled)
