@@ -46,8 +46,8 @@ def delete_old_segments(log: PartitionLog, now_ms: int, high_watermark: Offset) 
             log.begin_segment(log.log_end_offset, now_ms, to_delete=True)
         _pass_segments(log, count, now_ms)
         log.state.store_log_start(log.log_start_offset)
-        if log.config.is_tiered:  # clients still see these records, so their retries must be recognized (rule 17)
-            log.internals.snapshots.sync(log.segments.ends(log.log_end_offset)[count - 1])
+        if log.config.is_tiered and not (count := _keep_producers(log, count)):
+            return 0
         log.internals.old_segments.drop(count)
     except (OSError, CorruptFileError) as error:
         raise log.storage.error("deleting old segments failed", error) from error
@@ -55,6 +55,20 @@ def delete_old_segments(log: PartitionLog, now_ms: int, high_watermark: Offset) 
         "log_segments_deleted partition=%s count=%d log_start_offset=%d",
         *(log.topic_partition, count, log.log_start_offset),
     )
+    return count
+
+
+def _keep_producers(log: PartitionLog, count: int) -> int:
+    """Syncs the last intact snapshot at the end of one of the first `count` segments, and returns how many it covers.
+
+    Clients still see the records of a tiered log's deleted segments, so their retries must be recognized (rule 17). A
+    segment whose snapshot a power cut has torn therefore stays until the next one is due.
+    """
+    snapshots, ends = log.internals.snapshots, log.segments.ends(log.log_end_offset)
+    while count and not snapshots.verify(ends[count - 1]):
+        count -= 1
+    if count:
+        snapshots.sync(ends[count - 1])
     return count
 
 

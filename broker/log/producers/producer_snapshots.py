@@ -150,10 +150,9 @@ class ProducerSnapshots:
         earlier = map(self._read, [each for each in reversed(self._offsets) if start_offset <= each <= end_offset])
         return next((states for states in earlier if states is not None), ProducerStates(Offset(start_offset)))
 
-    def verify(self, offset: int) -> None:
-        """Removes the snapshot at `offset`, if there is one and it is damaged. :raises OSError: the disk failed."""
-        if offset in self._offsets:
-            self._read(offset)
+    def verify(self, offset: int) -> bool:
+        """True if an intact snapshot is at `offset`. It removes a damaged one. :raises OSError: the disk failed."""
+        return offset in self._offsets and self._read(offset) is not None
 
     def _read(self, offset: int) -> ProducerStates | None:
         """Removes a damaged snapshot. The state at its offset then comes from an earlier one and the batches."""
