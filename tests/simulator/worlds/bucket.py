@@ -348,8 +348,9 @@ class BucketWorld:
     # --- the operator ----------------------------------------------------------------------------------------
 
     async def configure(self, topic: str, settings: dict[str, str]) -> None:
-        if topic == "tiered" and topic in self.oracle.image.recovery.unset_topics:  # as the manual says
-            settings = {"remote.storage.enable": "true", **settings}
+        if topic in self.oracle.image.recovery.unset_topics:  # as the manual says
+            lost = {"tiered": {"remote.storage.enable": "true"}, "compacted": {"cleanup.policy": "compact"}}
+            settings = lost.get(topic, {}) | settings
         self.world.transcript.note(f"configure {topic} {settings}")
         await self._admin.alter_configs([ConfigResource("topic", topic, dict(settings))])
 
