@@ -440,9 +440,10 @@ class BucketWorld:
                         topic in image.recovery.unset_topics or settings.items() - image.topic_overrides(topic).items()
                     ):
                         await self.configure(topic, settings)
-                    elif len(state.replicas) > self.replicas and not state.removing_replicas and self.recovers:
-                        # A recovery has lost a reassignment, and has kept all replicas that it found.
-                        await self._admin.alter_partition_reassignments({(topic, 0): state.replicas[: self.replicas]})
+                    elif len(state.replicas) != self.replicas and not state.removing_replicas and self.recovers:
+                        # A recovery has lost the assignment, and has taken the replicas that it found on the disks.
+                        replicas = list(dict.fromkeys((*state.replicas, *self.world.brokers)))[: self.replicas]
+                        await self._admin.alter_partition_reassignments({(topic, 0): replicas})
                     elif state.leader is not None and len(state.isr) == len(state.replicas) == self.replicas:
                         break
                     elif self.is_lossy and attempt % 30 == 0:
