@@ -64,6 +64,7 @@ class BucketOracle(Findings):
         self._lineages: dict[TopicIdPartition, dict[int, list[Batch]]] = {}
         self._written: dict[str, tuple[RemoteObject, str, bytes]] = {}  # with the key of the object before it
         self._ends: Counter[TopicIdPartition] = Counter()  # the last committed ones, which a recovery may forget
+        self.starts: Counter[TopicIdPartition] = Counter()  # likewise
         self._put: set[str] = set()
         self._deleted: set[str] = set()
         self._checked: set[str] = set()
@@ -176,7 +177,7 @@ class BucketOracle(Findings):
                 f"commit {name} {new.start_offset}..{new.end_offset} generation={new.generation} tiered={new.is_tiered}"
             )
             self.seen["commits"] += 1
-            self._ends[key] = new.end_offset
+            self._ends[key], self.starts[key] = new.end_offset, new.start_offset
             self._check_list(name, key, new)
             if new.ByteSize() > _RECORD_BYTES_MAX:
                 self.report("B12", f"the record of {name} has {new.ByteSize()} bytes")

@@ -362,9 +362,9 @@ class BucketWorld:
             self.world.transcript.note(f"trim {topic} {offset}")
             was_tiered, key = partition.remote.is_tiered, partition.topic_id_partition
             await self._admin.delete_records({(topic, 0): offset})
-            record = self.oracle.image.remote_log(key)
-            if was_tiered and record.is_tiered and record.start_offset < offset and not self.is_lossy:
-                self.oracle.report("B5", f"{topic} starts at {record.start_offset} after it was trimmed to {offset}")
+            is_tiered, start_offset = self.oracle.image.remote_log(key).is_tiered, self.oracle.starts[key]
+            if was_tiered and is_tiered and start_offset < offset and not self.is_lossy:
+                self.oracle.report("B5", f"{topic} starts at {start_offset} after it was trimmed to {offset}")
 
     async def retain(self) -> None:
         if self.random.random() < 0.6:
