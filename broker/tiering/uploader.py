@@ -236,7 +236,9 @@ class Uploader:
         if partition.config.compacted:
             # Without a tombstone that the disk has dropped, a restore would bring its key back.
             lacks_tombstones = log.state.removed_below > end_of(objects[-1])
-            if lacks_tombstones or sum(map(records_bytes_of, objects)) > 2 * log.size_bytes:
+            is_large = sum(map(records_bytes_of, objects)) > 2 * log.size_bytes
+            # After an unclean election, even the first object may lack a record in favor of one that is now lost.
+            if lacks_tombstones or is_large or not partition.continues_bucket:
                 return []
         damaged = {block.key for block in self._history.damaged}
         for index, each in enumerate(objects) if damaged or not partition.continues_bucket else ():
@@ -290,8 +292,10 @@ class Uploader:
                 raise BucketError(f"{writer.entry.key} was not stored as it was sent")
             objects.append(writer.entry)
             offset, self.leader.uploaded_producers = writer.end_offset, (writer.end_offset, snapshot)
-            if offset >= (up_to or 0):
+            # Compaction has removed records in favor of those below `cleaned_by`, so one commit must have them too.
+            if offset >= max(up_to or 0, log.state.cleaned_by if partition.config.compacted else 0):
                 break
+            stable_offset = partition.last_stable_offset
         self._unfinished = None, []
         return self._record(old, objects, start)
 

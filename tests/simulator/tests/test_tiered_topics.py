@@ -323,6 +323,20 @@ def test_the_copy_of_a_compacted_topic_does_not_grow() -> None:
     with_topic(scenario, {"cleanup.policy": "compact", "segment.bytes": "1000"}, brokers=1)
 
 
+def test_the_bucket_never_lacks_a_compacted_record_and_also_the_one_that_replaced_it() -> None:
+    async def scenario(it: Tiered) -> None:
+        it.world.bucket.is_down = True
+        async with AsyncProducer(bootstrap_servers=it.world.bootstrap_servers) as producer:
+            for number in range(60):  # each segment keeps some of its records
+                await producer.send_and_wait("t", bytes(100), key=b"%d" % (number * (number % 2)))
+        await it.world.until(lambda: it.leader.log.compaction.cleaned_to > 50, "it is compacted")
+        it.world.bucket.is_down = False
+        await it.world.until(lambda: bool(it.leader.remote.newest), "an upload is committed")
+        assert it.leader.remote.end_offset >= it.leader.log.compaction.cleaned_to
+
+    with_topic(scenario, {"cleanup.policy": "compact", "segment.bytes": "1000"}, brokers=1)
+
+
 def test_a_small_disk_warns_of_its_backlog_at_once_also_on_a_follower() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(1)
