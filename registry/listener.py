@@ -64,6 +64,7 @@ class _Protocol(H11Protocol):
         super().__init__(config, state, {})
         self._connection = connection
         self._next_app: Any = self.app
+        self.is_lost = False
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
@@ -74,6 +75,7 @@ class _Protocol(H11Protocol):
         self._connection.allow(REQUEST_S_MAX)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self.is_lost = True
         super().connection_lost(exc)
         self._connection.counted.closed()
         self._connection.is_over.set()
@@ -181,10 +183,10 @@ class Listeners:
         finally:
             connection.is_over.set()
             connection.counted.closed()
-            if transport is not None:
-                transport.abort()  # `close` would keep the socket until the client has read everything
-            else:
+            if transport is None:
                 accepted.close()
+            elif not protocol.is_lost:  # asyncio's `abort` fails after a close that had data left to send
+                transport.abort()  # `close` would keep the socket until the client has read everything
 
 
 def _cannot_listen(listener: Listener, error: OSError) -> OSError:

@@ -11,6 +11,7 @@ import pytest
 from harness.kafka_listener import soon
 from klamm.registry import listener
 from klamm.registry.settings import RegistrySettings
+from klamm.transport.http_limits import EXCHANGE
 from starlette.responses import Response
 
 GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -93,6 +94,24 @@ def test_only_a_trusted_proxy_may_tell_the_clients_address(proxies: str, seen: s
             return await until_closed(await send(GET[:-2] + b"X-Forwarded-For: 10.1.1.1\r\nConnection: close\r\n\r\n"))
 
     assert asyncio.run(run()).endswith(f"from {seen}.".encode())
+
+
+def test_a_connection_that_is_closed_with_unsent_data_ends_without_an_error() -> None:
+    body, serving_tasks = bytes(16 << 20), list[asyncio.Task[None]]()
+
+    async def run() -> None:
+        async def large(scope: Any, receive: Any, send: Any) -> None:
+            serving_tasks.extend(listeners._serving)
+            scope[EXCHANGE].transport.write(body)  # more than the socket takes at once
+            scope[EXCHANGE].transport.close()
+            while (await receive())["type"] != "http.disconnect":
+                pass
+
+        async with serving(large) as (listeners, send):
+            assert len(await until_closed(await send(GET))) == len(body)
+            assert await asyncio.gather(*serving_tasks) == [None]
+
+    asyncio.run(run())
 
 
 def test_a_request_under_way_is_answered_during_a_stop() -> None:
