@@ -67,6 +67,7 @@ plugins:
 # Every page in docs/ must be listed here.
 nav:
   - Home: index.md
+  - Install: install.md
   - Tutorials:
       - tutorials/first-cluster.md
       - tutorials/test-a-service.md

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
+import tomllib
 from collections import Counter
 from pathlib import Path
 
@@ -36,3 +37,9 @@ def test_a_sample_in_a_list_is_found_with_its_name(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     page.write_text("1. Run:\n\n    <!-- sample: up -->\n    ```shell\n    klamm up\n    ```\n\n```python\npass\n```\n")
     assert [each[1:] for each in samples_of(page)] == [("up", "shell", "klamm up\n"), (None, "python", "pass\n")]
+
+
+def test_the_install_page_names_every_extra() -> None:
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["optional-dependencies"]
+    rows = re.findall(r"^\| (`.*?) \|", (ROOT / "docs" / "install.md").read_text(encoding="utf-8"), re.MULTILINE)
+    assert sorted(re.findall(r"\w+", " ".join(rows))) == sorted(extras)

@@ -45,7 +45,7 @@ class Terminal:
         path = [each for each in os.get_exec_path() if Path(each) != Path(sys.prefix, "bin")]
         self._environment = {name: value for name, value in os.environ.items() if not _OF_THE_TESTS.fullmatch(name)} | {
             "HOME": str(self.home),
-            "PATH": os.pathsep.join(path),
+            "PATH": os.pathsep.join([str(self.home / "bin"), *path]),
             "PYTHON": str(SYSTEM_PYTHON),
             "UP_OPTIONS": self._ports,
             "COLUMNS": "120",
