@@ -6,6 +6,8 @@ the command is called, so that `klamm --help` is quick.
 
 from __future__ import annotations
 
+import atexit
+import gc
 import io
 import signal
 import sys
@@ -93,6 +95,7 @@ def main() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")  # for names that the terminal's encoding lacks
+    atexit.register(gc.freeze)  # otherwise Python looks for garbage among all objects before it ends
     try:
         with _signals_as_ctrl_c():
             sys.exit(app(prog_name="klamm", obj=_chosen_servers, standalone_mode=False))

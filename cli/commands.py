@@ -19,6 +19,7 @@ from typer.core import TyperCommand, TyperGroup
 
 from ..deploy.machine.errors import DeployError
 from .terminal.output import PROFILE
+from .terminal.plain_text import convert_on_demand
 from .terminal.suggestions import naming_cluster, with_cluster
 
 CommandLineError: Final[Any] = typer.BadParameter.__mro__[2]
@@ -110,6 +111,7 @@ class Commands(TyperGroup):
                 if word.startswith("--") and word[2:] in self.commands:
                     args = [word[2:], *args[:position], *args[position + 1 :]]
                     break
+        convert_on_demand(self, ctx)
         return super().parse_args(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
@@ -126,6 +128,7 @@ class Commands(TyperGroup):
             args = [args[0].removesuffix("s"), *args[1:]]  # `klamm brokers` is a list, `klamm broker` has the commands
         command = self.load(args[0])
         if command is not None:
+            convert_on_demand(command, ctx)
             rest = _take_profile(ctx, command, args[1:])
             if _takes_cluster(command) and (options := _cluster_options(ctx, rest)):
                 root = ctx.find_root()

@@ -25,6 +25,7 @@ from ...proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from .suggestions import with_cluster
+from .table import lay_out_table
 
 if TYPE_CHECKING:
     from ...client.admin import Admin
@@ -246,16 +247,11 @@ def print_json(content: Any) -> None:
 
 def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, title: str | None = None) -> None:
     """Prints a table that fits the width of the terminal, with a dash for None. See `table.py`."""
-    from rich.console import Console
-    from rich.text import Text
-
-    from .table import lay_out_table
-
-    console = Console(highlight=False)
     table = lay_out_table(columns, rows, terminal_width())
+    styled = False if os.environ.get("TERM") == "dumb" else None  # None means "on a terminal"
     for line in (title, *table.header) if title is not None else table.header:
-        console.print(Text(line, "bold"), soft_wrap=True)
-    console.print(Text(table.rule, "dim"), soft_wrap=True)
+        typer.secho(line, sys.stdout, bold=True, color=styled)
+    typer.secho(table.rule, sys.stdout, dim=True, color=styled)
     print(*table.body, sep="\n", end="\n\n")
 
 
