@@ -10,14 +10,13 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.consume.positions import EARLIEST, LATEST
 from ..client.operations import offset_reset
 from ..client.operations.lag import PartitionLag, group_lag
 from ..client.operations.offset_reset import DEAD, SHARE, OffsetChange, OffsetReset
 from ..client.operations.partitions import is_in_scope
 from ..client.operations.units import parse_duration_ms, parse_iso_duration_ms
 from ..client.operations.wording import count_of
-from ..client.structs import GroupDescription, MemberDescription
+from ..client.structs import EARLIEST, LATEST, GroupDescription, MemberDescription
 from ..proto.errors import GroupIdNotFoundError
 from .arguments import parse_scope, parse_state, parse_time
 from .commands import command_group

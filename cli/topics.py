@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.consume.positions import EARLIEST, LATEST
 from ..client.operations.offsets import offsets_by_time
 from ..client.operations.partitions import name_of
 from ..client.operations.status.health import is_under_replicated
@@ -16,6 +15,8 @@ from ..client.operations.status.topic_state import may_be_tiered, topic_state
 from ..client.operations.units import shown_value, size_text
 from ..client.operations.wording import count_of, id_list
 from ..client.structs import (
+    EARLIEST,
+    LATEST,
     ConfigEntry,
     ConfigResource,
     ConfigResourceType,

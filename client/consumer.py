@@ -35,11 +35,10 @@ from .consume.consumer_core import ConsumerCore, Polled, Taken
 from .consume.group.consumer_group import ConsumerGroup
 from .consume.group.offsets import CommitCallback
 from .consume.group.rebalance import OnLoop, Steps
-from .consume.positions import EARLIEST, LATEST
 from .network.cluster_client import NEVER_CONNECTED
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
-from .structs import ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
+from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
 
 logger = logging.getLogger(__name__)
 

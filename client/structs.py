@@ -16,6 +16,9 @@ from .consumer_record import ConsumerRecord as ConsumerRecord
 Headers = Sequence[tuple[str, bytes | None]]
 Partition = TopicPartition | tuple[str, int]
 """How users can name a partition."""
+EARLIEST: Final = -2
+LATEST: Final = -1
+"""The two timestamps that ask for the first offset of a partition, and for its end."""
 
 
 class LostJob(NamedTuple):

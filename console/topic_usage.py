@@ -13,10 +13,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ..client import AsyncAdmin
-from ..client.consume.positions import EARLIEST, LATEST
 from ..client.operations.offsets import OffsetsByTime, offsets_by_time_within
 from ..client.operations.partitions import name_of
-from ..client.structs import OffsetAndMetadata, PartitionTiers, TopicInfo
+from ..client.structs import EARLIEST, LATEST, OffsetAndMetadata, PartitionTiers, TopicInfo
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from .site import OFFSETS_MS_MAX, if_allowed

@@ -7,7 +7,7 @@ from hashlib import blake2b
 from itertools import zip_longest
 from typing import Final
 
-from ..client.consume.positions import EARLIEST
+from ..client.structs import EARLIEST
 from ..proto.errors import OffsetNotAvailableError, OffsetOutOfRangeError
 from ..proto.identifiers import TopicPartition
 from ..proto.records.aborted_batches import AbortedBatches

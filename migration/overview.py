@@ -6,9 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from ..client.consume.positions import LATEST
 from ..client.operations.units import size_text
-from ..client.structs import NewTopic
+from ..client.structs import LATEST, NewTopic
 from ..proto.copies import COPY_OF
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from ..client.consume.positions import EARLIEST
+from ..client.structs import EARLIEST
 from ..proto.errors import KafkaError, OffsetNotAvailableError, OffsetOutOfRangeError, UnsupportedForMessageFormatError
 from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.records.batch import MAGIC_V2, RecordBatchHeader, batches

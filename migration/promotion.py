@@ -6,8 +6,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from ..client.consume.positions import EARLIEST, LATEST
-from ..client.structs import ConfigResource, ConfigResourceType
+from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
 from ..proto.copies import COPY_OF
 from ..proto.delays import BINDING, INBOX_SUFFIX, REQUIRED_SETTINGS
 from ..proto.errors import IllegalStateError

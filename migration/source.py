@@ -37,8 +37,7 @@ from kio.schema.metadata.v12.request import MetadataRequest
 from kio.schema.offset_fetch.v7.request import OffsetFetchRequest
 
 from ..client.admin.security import ClientQuota
-from ..client.consume.positions import EARLIEST, LATEST
-from ..client.structs import BrokerAddress, ConfigResourceType, OffsetAndMetadata
+from ..client.structs import EARLIEST, LATEST, BrokerAddress, ConfigResourceType, OffsetAndMetadata
 from ..deploy.image.tools.client_settings import ClientSettings
 from ..deploy.image.tools.connection import Connection, check
 from ..proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType

@@ -14,10 +14,9 @@ from typing import Any, Final, NamedTuple
 
 from ..client.admin import Admin
 from ..client.config import admin_config
-from ..client.consume.positions import EARLIEST, LATEST
 from ..client.network.cluster_client import ClusterClient
 from ..client.network.loop_thread import loop_thread
-from ..client.structs import ConfigResource, ConfigResourceType, OffsetAndMetadata, TopicInfo
+from ..client.structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType, OffsetAndMetadata, TopicInfo
 from ..cluster.topic_config import TOPIC_CONFIG_KEYS
 from ..proto import broker_pb2 as pb
 from ..proto.copies import COPY_OF

@@ -16,7 +16,7 @@ import pyarrow as pa
 from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 
 from ..client import ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, TopicPartition, errors
-from ..client.consume.positions import EARLIEST, LATEST
+from ..client.structs import EARLIEST, LATEST
 from ..proto.errors import error_for
 from .raw import from_lists
 

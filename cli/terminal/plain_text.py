@@ -21,8 +21,11 @@ class _Conversion:
         if value is None:
             return () if param.multiple or param.nargs == -1 else None
         kind = param.type_descriptor
-        if type(value) is str and kind.validation_annotation is str and kind.parameter_info.parser is None:
-            return value
+        if kind.parameter_info.parser is None:
+            if kind.validation_annotation is str and type(value) is str:
+                return value
+            if kind.validation_annotation == list[str]:
+                return list(value)
         param._runtime_param = None
         return param.get_runtime_param().coerce(value, param=param, ctx=ctx)
 

@@ -9,8 +9,16 @@ from typing import Final
 from ...proto.delays import BINDING, INBOX_SUFFIX, LADDER_SUFFIX, LEVELS, REQUIRED_SETTINGS, SIZE_LIMITS
 from ...proto.errors import InvalidTopicError, TopicAlreadyExistsError, UnknownTopicOrPartitionError
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
-from ..consume.positions import EARLIEST, LATEST
-from ..structs import ConfigEntry, ConfigResource, ConfigResourceType, CreatedTopic, NewTopic, TopicInfo
+from ..structs import (
+    EARLIEST,
+    LATEST,
+    ConfigEntry,
+    ConfigResource,
+    ConfigResourceType,
+    CreatedTopic,
+    NewTopic,
+    TopicInfo,
+)
 from .share_groups import AsyncShareGroupAdmin
 
 _SEGMENTS: Final = {"segment.ms": "3600000", "segment.bytes": str(RECORD_BATCH_BYTES_MAX)}

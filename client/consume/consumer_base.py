@@ -9,6 +9,8 @@ from ...proto.errors import IllegalStateError, KafkaError, WakeupError
 from ...proto.identifiers import TopicPartition
 from ..config import ConsumerConfig
 from ..structs import (
+    EARLIEST,
+    LATEST,
     ConsumerGroupMetadata,
     ConsumerRebalanceListener,
     ConsumerRecord,
@@ -22,7 +24,6 @@ from .consumer_core import ConsumerCore, Polled
 from .group.consumer_group import ConsumerGroup
 from .group.offset_messages import offsets_given
 from .group.transactional_reads import MemberMetadata, TransactionalReads
-from .positions import EARLIEST, LATEST
 
 
 class ConsumerBase:

@@ -25,7 +25,7 @@ from ..confluent_serializers import context_calls
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.loop_thread import FORK_ADVICE
-from ..structs import ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, Partition
+from ..structs import EARLIEST, LATEST, ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, Partition
 from .assignment import Assignment
 from .batch_readers import CodecReader, CursorReader
 from .collector import without_collector
@@ -33,7 +33,7 @@ from .fetcher import Fetcher
 from .group.consumer_group import ConsumerGroup
 from .group.transactional_reads import TransactionalReads
 from .offset_lookup import look_up_offsets
-from .positions import EARLIEST, LATEST, BatchReader, PartitionPosition
+from .positions import BatchReader, PartitionPosition
 
 logger = logging.getLogger(__name__)
 

@@ -23,9 +23,9 @@ from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
-from ..structs import OffsetAndTimestamp
+from ..structs import EARLIEST, LATEST, OffsetAndTimestamp
 from .offset_lookup import look_up_offsets
-from .positions import EARLIEST, LATEST, PartitionPosition
+from .positions import PartitionPosition
 
 logger = logging.getLogger(__name__)
 

@@ -21,8 +21,6 @@ from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import RecordBatchHeader, batches
 from ..structs import ConsumerRecord
 
-EARLIEST: Final = -2
-LATEST: Final = -1
 _CHUNKS_MAX: Final = 2
 """One chunk to read, and the next one."""
 

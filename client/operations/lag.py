@@ -6,8 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from ...proto.identifiers import TopicPartition
-from ..consume.positions import LATEST
-from ..structs import GroupDescription, MemberDescription, OffsetAndMetadata
+from ..structs import LATEST, GroupDescription, MemberDescription, OffsetAndMetadata
 from .offsets import OffsetsByTime, offsets_by_time
 
 if TYPE_CHECKING:

@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...proto.errors import GroupIdNotFoundError, KafkaError, NonEmptyGroupError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ..consume.positions import EARLIEST, LATEST
-from ..structs import GroupDescription, OffsetAndMetadata
+from ..structs import EARLIEST, LATEST, GroupDescription, OffsetAndMetadata
 from .offsets import OffsetsByTime, offsets_by_time
 from .partitions import Scope, name_of, select_partitions
 

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...proto.errors import KafkaError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
-from ..consume.positions import EARLIEST, LATEST
-from ..structs import ConsumerRecord
+from ..structs import EARLIEST, LATEST, ConsumerRecord
 from .record_range import Position, RecordRange
 from .wording import did_you_mean
 

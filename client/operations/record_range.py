@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from ..consume.positions import EARLIEST, LATEST
+from ..structs import EARLIEST, LATEST
 from .units import parse_duration_ms
 
 _NUMBER: Final = re.compile(r"([+-]?)([0-9]{1,18})")

@@ -18,8 +18,7 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import TopicPartition
-from ..consume.positions import EARLIEST, LATEST
-from ..structs import ConfigResource, ConfigResourceType
+from ..structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType
 from .offset_reset import OffsetReset
 from .offsets import offsets_by_time
 from .partitions import name_of, select_partitions

@@ -12,10 +12,10 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
 from ...client import TopicPartition
-from ...client.consume.positions import EARLIEST, LATEST
 from ...client.operations.lag import PartitionLag, partition_lags
 from ...client.operations.offset_reset import DEAD, SHARE, OffsetReset
 from ...client.operations.offsets import OffsetsByTime, offsets_by_time_within
+from ...client.structs import EARLIEST, LATEST
 from ...proto.errors import GroupIdNotFoundError
 from ..site import OFFSETS_MS_MAX, change, failing_fast, render, root_of, rows_of, text_of, time_ms_of, visit_of
 

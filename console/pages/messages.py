@@ -17,8 +17,8 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from ...client import AsyncProducer
-from ...client.consume.positions import LATEST
 from ...client.operations.units import timestamp_text
+from ...client.structs import LATEST
 from ...proto.errors import KafkaError
 from ...schemas.registry_client import RegistryError
 from ...schemas.wire_format import Part

@@ -13,11 +13,10 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
-from ...client.consume.positions import EARLIEST, LATEST
 from ...client.operations.lag import partition_lags
 from ...client.operations.status.problems import fault_lines, note_lines, of_topic
 from ...client.operations.status.topic_state import may_be_tiered, topic_state
-from ...client.structs import ProblemList, TopicInfo
+from ...client.structs import EARLIEST, LATEST, ProblemList, TopicInfo
 from ..shown_settings import entered_value, topic_settings
 from ..site import Rows, change, if_allowed, number_of, render, rows_of, text_of, visit_of
 from ..topic_usage import Committed, Offsets, offsets_of, readers_of, sizes_of, tiers_of

@@ -12,12 +12,11 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
 from ...client import AsyncAdmin
-from ...client.consume.positions import LATEST
 from ...client.operations.status.cluster_status import UNREACHABLE
 from ...client.operations.status.health import is_under_replicated
 from ...client.operations.status.outages import REACHABLE, outages
 from ...client.operations.status.problems import state_of
-from ...client.structs import ClusterInfo, PartitionInfo, ProblemList
+from ...client.structs import LATEST, ClusterInfo, PartitionInfo, ProblemList
 from ...proto.errors import KafkaError
 from .events import events_between
 from .problem_events import with_last_known

@@ -33,9 +33,9 @@ from ...config import ConsumerConfig
 from ...network.backoff import Backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
-from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
+from ...structs import EARLIEST, LATEST, ConsumerGroupMetadata, OffsetAndMetadata
 from ..assignment import Assignment
-from ..positions import EARLIEST, LATEST, Checkpoint, PartitionPosition
+from ..positions import Checkpoint, PartitionPosition
 from .offset_messages import ConsumedOffset, Offsets, commit_request, fetched_offsets
 
 logger = logging.getLogger(__name__)

@@ -18,9 +18,8 @@ from ....proto.records.codec import DecodedRecord, build_batch, compression_numb
 from ...admin import AsyncAdmin
 from ...arguments import FOR_ANY_RECORD
 from ...async_consumer import AsyncConsumer
-from ...consume.positions import EARLIEST, LATEST
 from ...producer import AsyncProducer
-from ...structs import ConfigResource, NewTopic, TopicInfo
+from ...structs import EARLIEST, LATEST, ConfigResource, NewTopic, TopicInfo
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedTopic
 from .backup import Copied, read_range
 from .comparison import content_of

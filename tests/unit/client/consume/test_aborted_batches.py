@@ -5,7 +5,8 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from klamm.client.consume.positions import EARLIEST, Checkpoint, PartitionPosition
+from klamm.client.consume.positions import Checkpoint, PartitionPosition
+from klamm.client.structs import EARLIEST
 from klamm.proto.errors import CorruptRecordError
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.records.batch import set_offset_and_epoch

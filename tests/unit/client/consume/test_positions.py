@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 from klamm.client.consume.batch_readers import CodecReader
-from klamm.client.consume.positions import EARLIEST, LATEST, PartitionPosition
+from klamm.client.consume.positions import PartitionPosition
+from klamm.client.structs import EARLIEST, LATEST
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.records.batch import set_offset_and_epoch

@@ -7,11 +7,17 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from harness.fake_admin import partition_info, topic_info
-from klamm.client.consume.positions import EARLIEST, LATEST
 from klamm.client.operations.lag import PartitionLag, group_lag
 from klamm.client.operations.offset_reset import OffsetChange, OffsetReset, reset_offsets
 from klamm.client.operations.offsets import offsets_by_time_within
-from klamm.client.structs import GroupDescription, MemberDescription, OffsetAndMetadata, OffsetAndTimestamp
+from klamm.client.structs import (
+    EARLIEST,
+    LATEST,
+    GroupDescription,
+    MemberDescription,
+    OffsetAndMetadata,
+    OffsetAndTimestamp,
+)
 from klamm.proto.errors import GroupIdNotFoundError, KafkaError, NonEmptyGroupError, UnknownTopicOrPartitionError
 from klamm.proto.identifiers import TopicPartition
 

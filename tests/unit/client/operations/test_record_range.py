@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from klamm.client.consume.positions import EARLIEST, LATEST
 from klamm.client.operations.record_range import END, START, Position, parse_offset_range
+from klamm.client.structs import EARLIEST, LATEST
 
 HOUR = 3_600_000
 NOON = 1_769_860_800_000  # 2026-01-31T12:00:00Z

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from klamm.client import OffsetAndMetadata, TopicPartition
-from klamm.client.consume.positions import EARLIEST, LATEST
 from klamm.client.operations.lag import partition_lags
+from klamm.client.structs import EARLIEST, LATEST
 from klamm.console.pages.groups import new_offsets, parse_reset
 
 PARTITION = TopicPartition("orders", 0)
