@@ -76,8 +76,9 @@ class Server:
 
     def start(self, command: str) -> None:
         """Runs a node in the background."""
+        [line] = command_lines(command)
         with (self.root / "journal").open("wb") as log:
-            words = self._here(command.removeprefix("sudo -u klamm ")).split()
+            words = self._here(line.removeprefix("sudo -u klamm ")).split()
             self.process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill(self) -> None:

@@ -37,8 +37,9 @@ class Project:
     def follow(self, commands: str) -> str:
         """Runs commands of the page; returns their output."""
         opening = f"docker compose -f {self._file} "
-        assert all(line.startswith(opening) for line in commands.splitlines()), commands
-        return "".join(self.run(line.removeprefix(opening)) for line in commands.splitlines())
+        lines = commands.replace("\\\n", "").splitlines()
+        assert all(line.startswith(opening) for line in lines), commands
+        return "".join(self.run(line.removeprefix(opening)) for line in lines)
 
     def run(self, arguments: str, *, code: int = 0) -> str:
         """Runs docker compose; returns its output."""
