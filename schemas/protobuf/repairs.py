@@ -1,7 +1,13 @@
 """Rewrites source text that Confluent's registry accepts and protoc refuses. Pure.
 
 Connectors write such files: they take packages from the names of databases, and fields from the names of columns.
-No repair changes the number or the type of a field.
+No repair changes the number or the type of a field. These mistakes are repaired:
+
+    a name has a hyphen or begins with a digit      `my-db.2024` becomes `my_db._2024`
+    JSON names or enum values collide               they get a suffix, which `restore_names` removes where it can
+    an enum has a number twice                      it gets `allow_alias`
+    a proto3 enum does not begin with 0             it gets such a value
+    a proto3 field has a default                    the default is dropped
 """
 
 from __future__ import annotations

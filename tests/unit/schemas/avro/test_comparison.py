@@ -101,7 +101,7 @@ def test_the_table_of_changes() -> None:
 def test_a_field_inside_a_union_is_named() -> None:
     old, new = (record(field(["null", record(*own, name="Address")], "address")) for own in ([], [field("int", "zip")]))
     [found] = differences(old, new)
-    assert f"\n{found}\n" in PAGE
+    assert f"text {found} ```" in " ".join(PAGE.split())
     [found] = differences(new, old, Direction.FORWARD)
     assert str(found).startswith("Order.address.zip was removed, and has no default in the old version. Keep it")
 
