@@ -29,7 +29,7 @@ _REMARKS: Final = {
     "produce": "record batches with magic 2 only",
     "fetch": "with fetch sessions (KIP-227), closest replica (KIP-392) and leader hints (KIP-951)",
     "consumer_group_heartbeat": "KIP-848; see [Consumer groups](../internals/consumer-groups.md)",
-    "share_group_heartbeat": "KIP-932; the response to a join has the partitions",
+    "share_group_heartbeat": "KIP-932; a member gets its partitions as it joins",
     "share_fetch": "ignores the batch size; may send only the acquired part of a large batch",
     "streams_group_heartbeat": "KIP-1071; see [Kafka Streams](../internals/consumer-groups.md#kafka-streams)",
     "get_telemetry_subscriptions": "returns an empty subscription (KIP-714)",
@@ -41,8 +41,8 @@ _REMARKS: Final = {
     "delete_acls": "as for DescribeAcls",
     "unregister_broker": "for brokers that have stopped",
     "update_features": "raises `metadata.version`; no downgrade",
-    "unregister_controller": "for controllers that have been removed; one that has a vote is refused",
-    "create_delegation_token": "switched off, as in a Kafka without `delegation.token.secret.key`: always an error",
+    "unregister_controller": "only for controllers that no longer vote",
+    "create_delegation_token": "always an error, as in Kafka without `delegation.token.secret.key`",
     "renew_delegation_token": "always an error",
     "expire_delegation_token": "always an error",
     "describe_delegation_token": "always an error",
@@ -66,17 +66,17 @@ _DEFAULTS: Final = {
     "default.replication.factor": (
         "1",
         "3, or the number of brokers if there are fewer",
-        "a new topic that does not specify it has three replicas",
+        "new topics have three replicas by default",
     ),
     "replica.lag.time.max.ms": (
         "30000",
         "",
         "a slow follower is removed from the in-sync replicas after 10 s, and then no longer delays acks=all",
     ),
-    "broker.session.timeout.ms": ("9000", "", "others take over from a suspended or cut-off broker after 2 s"),
+    "broker.session.timeout.ms": ("9000", "", "a paused or unreachable broker is replaced after 2 s"),
     "broker.heartbeat.interval.ms": ("2000", "", "heartbeats must be more frequent than the session timeout"),
     "group.initial.rebalance.delay.ms": ("3000", "", "the first consumer of a group starts immediately"),
-    "group.share.assignment.interval.ms": ("1000", "", "each new member of a share group has partitions immediately"),
+    "group.share.assignment.interval.ms": ("1000", "", "a new member of a share group gets partitions at once"),
     "group.share.min.delivery.count.limit": ("2", "", "a share group may give each record a single attempt"),
     "group.share.max.delivery.count.limit": ("10", "", "a share group may give each record up to 100 attempts"),
     "group.share.min.record.lock.duration.ms": ("15000", "", "a share group may have locks of 5 s"),
@@ -93,7 +93,7 @@ _DEFAULTS: Final = {
     "offsets.topic.segment.bytes": (
         "104857600",
         "",
-        "if the coordinator of a group fails, the next one has less to read before it serves the group",
+        "a new group coordinator has less to load, so it takes over sooner",
     ),
     "transaction.state.log.segment.bytes": ("104857600", "", "the same for transactions"),
     "fetch.max.bytes": (
@@ -101,11 +101,11 @@ _DEFAULTS: Final = {
         "",
         "a response has at most 16 MiB or one batch, even if the consumer asks for more",
     ),
-    "max.connections": ("no limit", "", "further connections are closed, so that they cannot fill the memory"),
+    "max.connections": ("no limit", "", "further connections are closed, to limit memory use"),
     "queued.max.request.bytes": (
         "no limit",
         "",
-        "a broker stops reading the large requests of a user who has reached its share",
+        "once a user has used up their share, the broker pauses that user's large requests",
     ),
 }
 
