@@ -409,6 +409,24 @@ class Reassignment(NamedTuple):
     removing_replicas: tuple[int, ...]
 
 
+class TopicTraffic(NamedTuple):
+    """What clients have written to a topic and read from it at one broker. Bytes are counted after compression."""
+
+    records_in: int
+    bytes_in: int
+    bytes_out: int
+
+
+class BrokerTraffic(NamedTuple):
+    """The counters of one broker. They begin at 0 when the broker starts, and when a topic is created."""
+
+    broker_epoch: int
+    """Grows with each start of the broker. Compare two readings only if it is the same."""
+    time_ms: int
+    """The broker's monotonic clock. Only the difference between two readings has a meaning."""
+    topics: Mapping[str, TopicTraffic]
+
+
 class GroupListing(NamedTuple):
     """A group in a list of groups. `type` is "classic", "consumer" (KIP-848), "share" or "streams"."""
 

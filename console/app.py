@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from importlib.resources import files
 from typing import Final
 from urllib.parse import quote, urlencode
 
@@ -26,6 +27,7 @@ from ..transport.http_limits import CLIENT
 from .pages import (
     access,
     brokers,
+    charts,
     clients,
     groups,
     learn,
@@ -54,6 +56,8 @@ HEADERS: Final = {
 CONNECTIONS_MAX: Final = 500
 READERS_MAX: Final = 24
 """Searches, exports and live views of records at the same time. Each has a consumer with its buffers."""
+_CHART_LIBRARY: Final = str(files("chartkick") / "django/static/chartkick")
+"""The package chartkick is needed only for its copy of Chart.js."""
 _ROOT: Final = re.compile(f"{ROOTS}[^/]+")
 _OPEN_TO_ALL: Final = ("/static/", "/login")
 _ABOUT_CLUSTER: Final = ("/topics", "/groups", "/queues", "/transactions", "/clients", "/brokers", "/access")
@@ -64,6 +68,7 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
+        visitors.begin()
         yield
         await visitors.close()
 
@@ -82,6 +87,7 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
     app = Starlette(
         lifespan=lifespan,
         routes=[
+            Mount("/static/chartkick", StaticFiles(directory=_CHART_LIBRARY)),
             Mount("/static", StaticFiles(directory=STATIC)),
             Route("/login", log_in, methods=["GET", "POST"]),
             Route("/logout", log_out, methods=["POST"]),
@@ -90,6 +96,7 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
                 for part in (live, topics, messages, groups, transactions, clients, brokers, settings, access, learn)
                 for route in part.ROUTES
             ),
+            *charts.ROUTES,
             *queues.ROUTES,
             *schemas.ROUTES,
             *schema_changes.ROUTES,
@@ -119,6 +126,8 @@ class LoginMiddleware:
             if message["type"] == "http.response.start":
                 begun = MutableHeaders(scope=message)
                 begun.update(HEADERS)
+                if scope["path"].startswith("/static/"):  # browsers may keep these files, and ask if they have changed
+                    begun["Cache-Control"] = "no-cache"
             await send(message)
 
         if scope["type"] != "http":

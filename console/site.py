@@ -37,6 +37,7 @@ STATIC: Final = Path(__file__).with_name("static")
 SECTIONS: Final = (
     ("/", "Live"),
     ("/topics", "Topics"),
+    ("/charts", "Charts"),
     ("/schemas", "Schemas"),
     ("/groups", "Groups"),
     ("/queues", "Queues"),

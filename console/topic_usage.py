@@ -33,13 +33,9 @@ class Offsets:
     def at(self, topic: str, partition: int, time: int) -> int | None:
         return self.of.get(TopicPartition(topic, partition), {}).get(time)
 
-    def written(self, topic: TopicInfo) -> int | None:
-        """The sum of the end offsets. It grows by one for each record and each marker of a transaction."""
-        return self._sum(topic, LATEST)
-
     def records(self, topic: TopicInfo) -> int | None:
         """The offsets between start and end. They include markers, and records that compaction has removed."""
-        starts, ends = self._sum(topic, EARLIEST), self.written(topic)
+        starts, ends = self._sum(topic, EARLIEST), self._sum(topic, LATEST)
         return None if starts is None or ends is None else max(0, ends - starts)
 
     def _sum(self, topic: TopicInfo, time: int) -> int | None:

@@ -29,6 +29,7 @@ from ..transport.login_rate_limit import Attempt, LoginRateLimit
 from .load import Load
 from .records.contents import Contents
 from .verification import Verifier
+from .watch.sampler import Sampler
 from .watch.watcher import LocalNodes, Watcher
 
 logger = logging.getLogger(__name__)
@@ -69,25 +70,28 @@ class Workspace:
         self.nodes: Final = nodes
         self._admin: AsyncAdmin | None = None
         self.watcher: Final = Watcher(self.admin, nodes)
+        self.sampler: Final = Sampler(self.admin)
         self.load: Final = Load(settings, self.admin)
         self.verifier: Final = Verifier(self.settings)
-        self._watching: asyncio.Task[None] | None = None
+        self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def admin(self) -> AsyncAdmin:
         if self._admin is None:
             self._admin = AsyncAdmin(**self.settings)
         return self._admin
 
-    def begin(self) -> None:
-        """Begins to follow the cluster."""
-        if self._watching is None:
-            self._watching = asyncio.create_task(self.watcher.run(), name="watch-cluster")
+    def begin(self, *, is_visited: bool = True) -> None:
+        """Begins to follow the cluster. Before the first visit, only the history of the charts is needed."""
+        if "sample" not in self._tasks:
+            self._tasks["sample"] = asyncio.create_task(self.sampler.run(), name="sample-cluster")
+        if is_visited and "watch" not in self._tasks:
+            self._tasks["watch"] = asyncio.create_task(self.watcher.run(), name="watch-cluster")
 
     async def close(self) -> None:
-        if self._watching is not None:
-            await end_tasks(self._watching)
-            if not self._watching.cancelled():
-                self._watching.result()
+        await end_tasks(*self._tasks.values())
+        for task in self._tasks.values():
+            if not task.cancelled():
+                task.result()
         await self.load.stop()
         await self.verifier.stop()
         if self._admin is not None:
@@ -162,6 +166,11 @@ class Visitors:
         self._settings = settings
         self._own = Workspace(settings, nodes, self._contents)  # of whoever started the console
         self._visits: dict[str, Visit] = {}
+
+    def begin(self) -> None:
+        """Lets the charts fill before anybody looks. With logins, the console has no rights of its own to do that."""
+        if not self.with_login:
+            self._own.begin(is_visited=False)
 
     async def find(self, cookie: str) -> Visit | None:
         """The visit that a cookie names, unless it has ended."""

@@ -4456,6 +4456,78 @@ class ConnectionDescription(_message.Message):
 Global___ConnectionDescription: _TypeAlias = ConnectionDescription  # noqa: Y015
 
 @_typing.final
+class DescribeTrafficRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeTrafficRequest: _TypeAlias = DescribeTrafficRequest  # noqa: Y015
+
+@_typing.final
+class DescribeTrafficResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Topic(_message.Message):
+        """counted since the broker started, or since the topic was created"""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        NAME_FIELD_NUMBER: _builtins.int
+        RECORDS_IN_FIELD_NUMBER: _builtins.int
+        BYTES_IN_FIELD_NUMBER: _builtins.int
+        BYTES_OUT_FIELD_NUMBER: _builtins.int
+        name: _builtins.str
+        records_in: _builtins.int
+        bytes_in: _builtins.int
+        bytes_out: _builtins.int
+        def __init__(
+            self,
+            *,
+            name: _builtins.str = ...,
+            records_in: _builtins.int = ...,
+            bytes_in: _builtins.int = ...,
+            bytes_out: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_in", b"bytes_in", "bytes_out", b"bytes_out", "name", b"name", "records_in", b"records_in"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    TOPICS_FIELD_NUMBER: _builtins.int
+    BROKER_EPOCH_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    broker_epoch: _builtins.int
+    time_ms: _builtins.int
+    """of a monotonic clock"""
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___DescribeTrafficResponse.Topic]:
+        """those that the client may describe"""
+
+    def __init__(
+        self,
+        *,
+        topics: _abc.Iterable[Global___DescribeTrafficResponse.Topic] | None = ...,
+        broker_epoch: _builtins.int = ...,
+        time_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeTrafficResponse: _TypeAlias = DescribeTrafficResponse  # noqa: Y015
+
+@_typing.final
 class ListClientWarningsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -206,6 +206,11 @@ class BrokerStub(object):
                 request_serializer=klamm_dot_proto_dot_broker__pb2.ListConnectionsRequest.SerializeToString,
                 response_deserializer=klamm_dot_proto_dot_broker__pb2.ListConnectionsResponse.FromString,
                 )
+        self.DescribeTraffic = channel.unary_unary(
+                '/klamm.v1.Broker/DescribeTraffic',
+                request_serializer=klamm_dot_proto_dot_broker__pb2.DescribeTrafficRequest.SerializeToString,
+                response_deserializer=klamm_dot_proto_dot_broker__pb2.DescribeTrafficResponse.FromString,
+                )
         self.AddController = channel.unary_unary(
                 '/klamm.v1.Broker/AddController',
                 request_serializer=klamm_dot_proto_dot_broker__pb2.AddControllerRequest.SerializeToString,
@@ -595,6 +600,13 @@ class BrokerServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DescribeTraffic(self, request, context):
+        """What clients have written to and read from each topic at this broker.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def AddController(self, request, context):
         """Gives a controller a vote, or takes it away (KIP-853).
         """
@@ -957,6 +969,11 @@ def add_BrokerServicer_to_server(servicer, server):
                     servicer.ListConnections,
                     request_deserializer=klamm_dot_proto_dot_broker__pb2.ListConnectionsRequest.FromString,
                     response_serializer=klamm_dot_proto_dot_broker__pb2.ListConnectionsResponse.SerializeToString,
+            ),
+            'DescribeTraffic': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeTraffic,
+                    request_deserializer=klamm_dot_proto_dot_broker__pb2.DescribeTrafficRequest.FromString,
+                    response_serializer=klamm_dot_proto_dot_broker__pb2.DescribeTrafficResponse.SerializeToString,
             ),
             'AddController': grpc.unary_unary_rpc_method_handler(
                     servicer.AddController,
@@ -1746,6 +1763,23 @@ class Broker(object):
         return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/ListConnections',
             klamm_dot_proto_dot_broker__pb2.ListConnectionsRequest.SerializeToString,
             klamm_dot_proto_dot_broker__pb2.ListConnectionsResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def DescribeTraffic(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/klamm.v1.Broker/DescribeTraffic',
+            klamm_dot_proto_dot_broker__pb2.DescribeTrafficRequest.SerializeToString,
+            klamm_dot_proto_dot_broker__pb2.DescribeTrafficResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

@@ -100,6 +100,8 @@ class BrokerStub:
     """The mistakes of clients that this broker has noticed in the last 24 hours."""
     ListConnections: _grpc.UnaryUnaryMultiCallable[_broker_pb2.ListConnectionsRequest, _broker_pb2.ListConnectionsResponse]
     """The clients that are connected to this broker, at all its listeners."""
+    DescribeTraffic: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DescribeTrafficRequest, _broker_pb2.DescribeTrafficResponse]
+    """What clients have written to and read from each topic at this broker."""
     AddController: _grpc.UnaryUnaryMultiCallable[_broker_pb2.AddControllerRequest, _broker_pb2.AddControllerResponse]
     """Gives a controller a vote, or takes it away (KIP-853)."""
     RemoveController: _grpc.UnaryUnaryMultiCallable[_broker_pb2.RemoveControllerRequest, _broker_pb2.RemoveControllerResponse]
@@ -203,6 +205,8 @@ class BrokerAsyncStub(BrokerStub):
     """The mistakes of clients that this broker has noticed in the last 24 hours."""
     ListConnections: _aio.UnaryUnaryMultiCallable[_broker_pb2.ListConnectionsRequest, _broker_pb2.ListConnectionsResponse]  # type: ignore[assignment]
     """The clients that are connected to this broker, at all its listeners."""
+    DescribeTraffic: _aio.UnaryUnaryMultiCallable[_broker_pb2.DescribeTrafficRequest, _broker_pb2.DescribeTrafficResponse]  # type: ignore[assignment]
+    """What clients have written to and read from each topic at this broker."""
     AddController: _aio.UnaryUnaryMultiCallable[_broker_pb2.AddControllerRequest, _broker_pb2.AddControllerResponse]  # type: ignore[assignment]
     """Gives a controller a vote, or takes it away (KIP-853)."""
     RemoveController: _aio.UnaryUnaryMultiCallable[_broker_pb2.RemoveControllerRequest, _broker_pb2.RemoveControllerResponse]  # type: ignore[assignment]
@@ -531,6 +535,14 @@ class BrokerServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.ListConnectionsResponse, _abc.Awaitable[_broker_pb2.ListConnectionsResponse]]:
         """The clients that are connected to this broker, at all its listeners."""
+
+    @_abc_1.abstractmethod
+    def DescribeTraffic(
+        self,
+        request: _broker_pb2.DescribeTrafficRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_broker_pb2.DescribeTrafficResponse, _abc.Awaitable[_broker_pb2.DescribeTrafficResponse]]:
+        """What clients have written to and read from each topic at this broker."""
 
     @_abc_1.abstractmethod
     def AddController(

@@ -16,7 +16,7 @@ from ...cluster.security.acls import Operation, ResourceType
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.command_pb2 import Command, CommandResponse, UnregisterBrokerCommand
 from ...proto.errors import ErrorCode
-from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, TopicPartition
+from ...proto.identifiers import GRPC_MESSAGE_BYTES_MAX, NONE_ID, TopicPartition
 from ..access.client import Client
 from ..access.problems import hide_topics
 from ..membership.commands import AdminCommands
@@ -155,6 +155,22 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             await abort_without(context, Operation.DESCRIBE)
         wanted = [(reference.topic, reference.partition) for reference in request.partitions] or None
         return broker_pb2.ListPartitionReassignmentsResponse(reassignments=list_reassignments(self._image(), wanted))
+
+    async def DescribeTraffic(
+        self, _: broker_pb2.DescribeTrafficRequest, context: Context
+    ) -> broker_pb2.DescribeTrafficResponse:
+        """The traffic counters of the topics that the client may describe."""
+        sees, time_slice = self._parts.seen_by(context).rights.sees_topic, TimeSlice()
+        partitions = self._parts.replica_manager.partitions
+        own = self._image().brokers.get(partitions.broker_id)
+        response = broker_pb2.DescribeTrafficResponse(
+            broker_epoch=NONE_ID if own is None else own.broker_epoch, time_ms=round(partitions.clock.monotonic_ms())
+        )
+        for name, it in partitions.traffic.topics():
+            if sees is None or sees(name):
+                response.topics.add(name=name, records_in=it.messages_in, bytes_in=it.bytes_in, bytes_out=it.bytes_out)
+            await time_slice.pause()
+        return response
 
     async def DescribeLogDirs(
         self, _: broker_pb2.DescribeLogDirsRequest, context: Context

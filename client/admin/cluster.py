@@ -52,6 +52,7 @@ from .queue_setup import AsyncQueueAdmin
 from .records import AsyncRecordAdmin
 from .security import AsyncSecurityAdmin
 from .set_aside import AsyncSetAsideAdmin
+from .traffic import AsyncTrafficAdmin
 from .transactions import AsyncTransactionAdmin
 
 Result = TypeVar("Result")
@@ -75,6 +76,7 @@ class AsyncAdmin(
     AsyncSetAsideAdmin,
     AsyncClientWarningAdmin,
     AsyncConnectionAdmin,
+    AsyncTrafficAdmin,
 ):
     """The admin client for asyncio. It is bound to the event loop that first uses it."""
 
@@ -567,6 +569,7 @@ class Admin:
 
     list_client_warnings = _blocking(AsyncAdmin.list_client_warnings)
     list_connections = _blocking(AsyncAdmin.list_connections)
+    describe_traffic = _blocking(AsyncAdmin.describe_traffic)
     list_set_aside = _blocking(AsyncAdmin.list_set_aside)
     read_set_aside = _blocking(AsyncAdmin.read_set_aside)
     drop_set_aside = _blocking(AsyncAdmin.drop_set_aside)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Mapping
 from functools import partial
 
 from starlette.datastructures import FormData
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
+from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
@@ -41,21 +40,11 @@ async def listing(request: Request) -> Response:
         topics=topics,
         wanted=request.query_params.get("name", ""),
         internal="internal" in request.query_params,
-        query=request.url.query,
         state=partial(_state, request),
         offsets=offsets,
         sizes=sizes,
         readers=readers,
     )
-
-
-async def counts(request: Request) -> Response:
-    """For `rates.js`: the records of the topics in a list, or those of the one `topic`."""
-    admin, name = visit_of(request).admin(), request.query_params.get("topic")
-    topics = await admin.describe_topics([name]) if name else (await _listed(request)).items
-    offsets = await offsets_of(admin, topics)
-    found = {each.name: {"records": offsets.records(each), "written": offsets.written(each)} for each in topics}
-    return JSONResponse({"time_ms": time.monotonic() * 1000, "topics": found})
 
 
 def _reported(request: Request) -> ProblemList:
@@ -164,7 +153,6 @@ _TOPIC = "/topics/{topic}"
 ROUTES = [
     Route("/topics", listing),
     Route("/topics", change(_create), methods=["POST"]),
-    Route("/topics.json", counts),
     Route(_TOPIC, topic_page),
     Route(f"{_TOPIC}/verify", verify_page),
     Route(f"{_TOPIC}/verify", change(_verify), methods=["POST"]),

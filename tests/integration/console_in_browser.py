@@ -306,7 +306,8 @@ def test_topics_show_how_fast_they_grow(page: Page) -> None:
     page.get_by_role("link", name="orders", exact=True).click()
     expect(page.locator(".rate")).to_have_text("0")
     expect(page.get_by_label("retention.ms", exact=True)).to_have_value("12 hours")
-    expect(page.get_by_label("retention.ms", exact=True)).to_be_in_viewport()
+    expect(page.get_by_label("retention.ms", exact=True)).to_be_visible()  # not among the folded ones
+    expect(page.locator("[data-chart=bytes] li").first).to_have_text("Written 0 B/s")
     picture(page, "topic")
     page.get_by_role("link", name="Live").click()
     page.get_by_role("button", name="Stop the producer").click()
@@ -371,6 +372,7 @@ def test_everything_can_be_reached_by_keyboard(page: Page) -> None:
         ("live", "/"),
         ("topics", "/topics"),
         ("topic", "/topics/orders"),
+        ("charts", "/charts"),
         ("messages", "/topics/orders/messages"),
         ("schemas", "/schemas"),
         ("group", "/groups/billing?to=start&at="),

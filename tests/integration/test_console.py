@@ -8,6 +8,7 @@ import json
 import re
 from collections.abc import Awaitable, Callable, Iterator
 from html import unescape
+from typing import Any
 
 import httpx
 import pytest
@@ -106,12 +107,20 @@ def test_every_page_answers(cluster: LocalCluster) -> None:
     visit(cluster, test)
 
 
+async def charts_of(client: httpx.AsyncClient, query: str = "") -> dict[str, Any]:
+    """Waits for the first sample."""
+    while True:
+        if (found := (await client.get(f"/charts/lines.json?{query}")).json())["times_ms"]:
+            return dict(found["charts"])
+        await asyncio.sleep(0.02)
+
+
 def test_a_topic_has_its_records_its_size_and_its_groups(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         for page in ("/topics?name=orders", "/topics/orders"):
             text = (await client.get(page)).text
             assert 'count">22<' in text and "/groups/billing" in text and re.search(r">[1-9][\d.]* k?B<", text)
-        assert (await client.get("/topics.json?topic=orders")).json()["topics"]["orders"]["written"] == 22
+        assert [label for label, _ in (await charts_of(client, "group=billing"))["lag"]] == ["Lag"]
 
     visit(cluster, test)
 
@@ -305,9 +314,10 @@ def test_visitors_of_a_secure_cluster_log_in_with_their_own_rights() -> None:
                     assert response.status_code == 200 and shown in response.text
                     assert "There is no active controller" not in response.text
                 assert "1 found in 1 record." in (await client.get("/topics/letters/messages")).text
-                for page in ("/topics/secrets", "/topics.json?topic=secrets", "/clients"):
+                for page in ("/topics/secrets", "/clients"):
                     assert (await client.get(page)).status_code == 403
-                assert list((await client.get("/topics.json")).json()["topics"]) == ["letters"]
+                assert [label for label, _ in (await charts_of(client))["records"]] == ["All topics", "letters"]
+                assert not (await client.get("/charts/lines.json?topic=secrets")).json()["charts"]
                 (token, *_) = re.findall(r'name="token" value="([^"]+)"', (await client.get("/learn")).text)
                 assert (await client.post("/logout", data={"token": token})).url.path == "/login"
                 assert (await client.get("/topics")).url.path == "/login"

@@ -316,6 +316,9 @@ GRPC_CALLS: Final = (
     ),
     Row(api="AppendCopy", rights=(ALTER_CLUSTER,), request=_append_copy),
     Row(api="AppendLargeCopy", rights=(ALTER_CLUSTER,), request=_append_copy),
+    Row(
+        api="DescribeTraffic", rights=(DESCRIBE_TOPIC,), request=lambda _: messages.DescribeTrafficRequest(), lists=True
+    ),
     Row(api="ListConnections", rights=(DESCRIBE_CLUSTER,), request=lambda _: messages.ListConnectionsRequest()),
     Row(api="GiveUpDamaged", rights=(DELETE_TOPIC,), request=lambda r: messages.GiveUpDamagedRequest(topic=r.name)),
     Row(

@@ -47,7 +47,7 @@ def test_a_user_has_only_so_many_searches_at_a_time(monkeypatch: pytest.MonkeyPa
 
     may_end = asyncio.Event()
     monkeypatch.setattr(app, "READERS_MAX", 4)
-    monkeypatch.setattr(Workspace, "begin", lambda _: None)
+    monkeypatch.setattr(Workspace, "begin", lambda _, **__: None)
     monkeypatch.setattr(AsyncAdmin, "check_connection", connected)
     monkeypatch.setattr(AsyncAdmin, "describe_topics", never)
     asyncio.run(main())

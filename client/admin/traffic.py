@@ -1,0 +1,28 @@
+"""The method of Admin and AsyncAdmin that reads the brokers' traffic counters. Apache Kafka has them only in JMX."""
+
+from __future__ import annotations
+
+from ...proto import broker_pb2 as pb
+from ...proto.errors import KafkaError
+from ..network.cluster_client import ClusterClient
+from ..network.every_broker import ask_each_broker_once
+from ..structs import BrokerTraffic, TopicTraffic
+
+
+class AsyncTrafficAdmin:
+    """A part of `AsyncAdmin`."""
+
+    def _client(self) -> ClusterClient:
+        raise NotImplementedError
+
+    async def describe_traffic(self) -> dict[int, BrokerTraffic]:
+        """Returns, by broker id, the records and bytes that each broker has counted for the topics that the user may
+        describe. A broker that does not respond is left out.
+        """
+        responses = await ask_each_broker_once(self._client(), "DescribeTraffic", pb.DescribeTrafficRequest())
+        return {broker_id: _traffic(each) for broker_id, each in responses.items() if not isinstance(each, KafkaError)}
+
+
+def _traffic(response: pb.DescribeTrafficResponse) -> BrokerTraffic:
+    topics = {each.name: TopicTraffic(each.records_in, each.bytes_in, each.bytes_out) for each in response.topics}
+    return BrokerTraffic(response.broker_epoch, response.time_ms, topics)
