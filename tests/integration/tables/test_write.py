@@ -247,7 +247,10 @@ def test_the_samples_of_the_page(klamm: Kit, tmp_path: Path) -> None:
         "assert orders.reader().read_pandas(types_mapper=pd.ArrowDtype)['count'].dtype == 'int64[pyarrow]'",
         sample("frames-split"),
     ]
-    assert run_python("\n".join(program), tmp_path).endswith("\n7\n")
+    printed = run_python("\n".join(program), tmp_path)
+    assert printed.startswith(sample("frames-first-output")) and printed.endswith("\n7\n")
+    install, up = sample("frames-start").splitlines()  # the kit stands in for both
+    assert "klamm[tables]" in install and "--registry " in run_shell(f"{up} --help", tmp_path)
     variables = sample("frames-variables", url | {"127.0.0.1:9192": klamm.grpc_bootstrap_servers})
     run_shell(variables + sample("frames-file"), tmp_path)
     assert (tmp_path / "orders.parquet").exists() and len((tmp_path / "current.csv").read_text().splitlines()) == 3

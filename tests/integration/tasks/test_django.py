@@ -18,6 +18,7 @@ import httpx
 import pytest
 from harness.free_ports import free_range
 from harness.repository import ROOT
+from harness.sample_project import assert_shows, write_files
 from harness.samples import run_shell, sample
 from klamm.testing import Kit, Program
 from versions.run import UV, find_python
@@ -96,8 +97,23 @@ def test_a_burst_runs_what_is_due(klamm: Kit, site: Site) -> None:
 
 def test_the_page_shows_the_example() -> None:
     code = "".join(path.read_text(encoding="utf-8") for path in EXAMPLE.rglob("*.py"))
-    for text in (sample("django-settings"), sample("django-tasks"), sample("django-view"), sample("django-test")):
+    for text in (sample("django-tasks"), sample("django-view"), sample("django-test")):
         assert text in code
+
+
+@pytest.mark.full
+def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: Path, tmp_path: Path) -> None:
+    variables = {"PATH": f"{environment / 'bin'}{os.pathsep}{os.environ['PATH']}", "PYTEST_ADDOPTS": ""}
+    by_fixtures = {'pip install "/path/to/klamm[django]"': "", "klamm up": ""}
+    run_shell(sample("django-start", by_fixtures), tmp_path, variables)
+    with (tmp_path / "mysite" / "settings.py").open("a", encoding="utf-8") as settings:
+        settings.write(sample("django-settings"))
+    write_files(tmp_path, sample("django-tasks"), sample("django-test"))
+    assert_shows(run_shell(sample("django-run"), tmp_path, variables), sample("django-run-output"))
+
+    (tmp_path / "mysite" / "urls.py").write_text(sample("django-view"), encoding="utf-8")
+    plugin = {"pip install pytest-django": "", "--ds": "-p klamm.testing.pytest_plugin --klamm-brokers 1 --ds"}
+    assert "1 passed" in run_shell(sample("django-pytest", plugin), tmp_path, variables)
 
 
 @pytest.mark.full

@@ -163,10 +163,10 @@ def test_suggested_commands_get_the_profile(
 
 def test_the_samples_of_the_page(connections: list[Connection], monkeypatch: pytest.MonkeyPatch) -> None:
     Path("ca.pem").touch()
-    for line in sample("profiles").splitlines():
+    for line in sample("profiles", {"\\\n": ""}).splitlines():
         assert klamm(line.partition("#")[0].removeprefix("klamm "), "secret\n")[0] == 0
     assert [(servers, login["sasl_plain_username"]) for servers, login in connections] == [(PRODUCTION, "ann")]
-    command, question = sample("profiles-question").splitlines()
+    command, question = sample("profiles-question", {"?\n": "? "}).splitlines()
     monkeypatch.setattr(output, "_connect", lambda servers: (MagicMock(), servers))
     monkeypatch.setattr(output, "is_interactive", lambda: True)
     code, said = klamm(command.removeprefix("$ klamm "), "n\n")
