@@ -4,14 +4,12 @@ import asyncio
 import json
 import sys
 from datetime import timedelta
-from functools import partial
 
 import pytest
 from checks.tasks import add, hand_on, misbehave
 from django.contrib.auth.models import User
 from django.core import mail
 from django.core.management import CommandError, call_command
-from django.db import transaction
 from django.tasks import default_task_backend, signals, task_backends
 from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist
 from django.utils import timezone
@@ -143,7 +141,7 @@ def test_async_requests_share_the_connection(queue, monkeypatch):
 
 def test_on_commit(queue, django_capture_on_commit_callbacks):
     with django_capture_on_commit_callbacks(execute=True), open("on_commit.py", encoding="utf-8") as sample:
-        exec(sample.read(), {"transaction": transaction, "User": User, "partial": partial, "send": send})
+        exec(sample.read(), {"User": User, "send": send})
         assert run_due_tasks() == []
     run_due_tasks()
     assert [each.to for each in mail.outbox] == [["ann@example.org"]]

@@ -138,7 +138,7 @@ def scalar(field, dice):
 
 
 def expected(message, outer=()):
-    """The value of a message, by the table of types in docs/use/dataframes.md."""
+    """The value of a message, as its column should have it."""
     descriptor = message.DESCRIPTOR
     if descriptor in outer or descriptor.full_name in JSON_TYPES:
         value = json_format.MessageToDict(message, preserving_proto_field_name=True)
