@@ -86,7 +86,7 @@ _IGNORED: Final = {
     "Klamm has no Kerberos, and refuses logins by GSSAPI": "sasl.kerberos.",
     "Klamm has none of Kafka's unstable features": "transaction.two.phase.commit.enable unstable.",
     "is for a broker that logs in at others; "
-    "[nodes need no more](../security/index.md#the-settings-of-kafka) than a secret": """
+    "[nodes need no more](../security/index.md#inter-broker-security-from-kafka) than a secret": """
         sasl.client.callback.handler.class sasl.login. sasl.oauthbearer.assertion. sasl.oauthbearer.client.credentials.
         sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope sasl.oauthbearer.token.endpoint.url
     """,

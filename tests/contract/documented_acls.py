@@ -4,28 +4,21 @@ page.
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 
-from harness.klamm_command import run_klamm
-from harness.samples import sample
+from harness.samples import run_shell, sample
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 
 
 def grant_documented(cluster: LocalCluster, user: str) -> None:
     """Adds the user, with every right that the page gives it and no other."""
-    lines = (sample("acls-streams") + sample("acls-connect")).replace("\\\n", " ").splitlines()
-    commands = [shlex.split(line) for line in lines]
-    granting = [words for words in commands if f"User:{user}" in words]
-    assert granting, f"the page has no commands for {user}"
+    [commands] = [each for each in (sample("acls-streams"), sample("acls-connect")) if f"User:{user} " in each]
     environment = {
         "KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers,
         "KLAMM_CLIENT_CONFIG": str(settings_path(cluster.data_folder, "klamm", "admin")),
     }
-    for words in granting:
-        done = run_klamm(*words[1:], environment=environment)
-        assert done.returncode == 0, done.stdout + done.stderr
+    run_shell(commands, cluster.data_folder, environment)
     cluster.add_user(user)  # comes last: it returns when every broker knows all of this
 
 

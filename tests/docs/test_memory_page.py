@@ -44,7 +44,7 @@ TESTS = {
 
 
 def rows() -> list[str]:
-    table = (ROOT / "docs/security/memory.md").read_text().partition("| buffer |")[2].partition("\n\n")[0]
+    table = (ROOT / "docs/security/memory.md").read_text().partition("| Buffer |")[2].partition("\n\n")[0]
     return [line.split("|")[1].strip() for line in table.splitlines()[2:]]
 
 

@@ -97,7 +97,8 @@ def test_the_first_user_and_acls_of_the_documentation(cluster: LocalCluster) -> 
     user = klamm(cluster, *shlex.split(sample("logins-user"))[1:], answer="a-long-secret\n")
     klamm(cluster, "users", "delete", "ann")
     assert "ann can log in with SCRAM-SHA-512" in user
-    *_, listed = (klamm(cluster, *shlex.split(line)[1:]) for line in sample("acls-add").splitlines())
+    commands = sample("acls-add").replace("\\\n", " ").splitlines()
+    *_, listed = (klamm(cluster, *shlex.split(line)[1:]) for line in commands)
     klamm(cluster, "acls", "remove", "--topic", "orders", "--group", "billing", "--yes")
     for row in ("User:shop allow Write *", "User:billing allow Read *", "User:billing deny Read 10.0.0.7"):
         assert row in " ".join(listed.split())

@@ -167,7 +167,7 @@ def assert_gone(folder: Path) -> None:
 @pytest.mark.full
 def test_up_takes_settings_and_ids_and_reset_keeps_them(tmp_path: Path, port: int) -> None:
     ports = [f"--{kind}-port={port + step}" for step, kind in enumerate(("broker", "controller", "kafka", "http"))]
-    up = " ".join([sample("suite-up").strip(), "--controllers=1", *ports])
+    up = " ".join([sample("suite-up", {"\\\n": ""}).strip(), "--controllers=1", *ports])
     for wrong in ("num.partitons=3", "min.insync.replicas=many"):
         assert run_klamm(*options_of(up), "--setting", wrong, folder=tmp_path).returncode in (1, 2)
         assert not (tmp_path / ".klamm").exists()
