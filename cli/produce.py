@@ -15,11 +15,12 @@ from uuid import uuid4
 
 import typer
 
-from ..client.operations.archive.schema_log import SCHEMAS_TOPIC, is_bound_to_offset
+from ..client.operations.archive.schema_log import is_bound_to_offset
 from ..client.operations.record_json import NewRecord, parse_json_line
 from ..client.operations.record_range import parse_time_ms
 from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of, did_you_mean
+from ..client.structs import SCHEMAS_TOPIC
 from ..proto.errors import KafkaError, KafkaTimeoutError, MessageSizeTooLargeError, UnknownTopicOrPartitionError
 from ..schemas.sandbox import BlockingSandbox
 from ..schemas.wire_format import Part

@@ -123,10 +123,16 @@ def create_topic(
 
 @commands.command("list")
 @client_errors()
-def list_topics(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
-    """List all topics."""
+def list_topics(
+    internal: Annotated[
+        bool, typer.Option("--internal", help="Also list internal topics, such as __consumer_offsets and _schemas.")
+    ] = False,
+    bootstrap_servers: BootstrapServers = None,
+    as_json: Json = False,
+) -> None:
+    """List the topics."""
     with connected_admin(bootstrap_servers) as admin:
-        topics = admin.describe_topics()
+        topics = [each for each in admin.describe_topics() if internal or not each.is_system]
         full, reported = _cluster_state(admin)
     if as_json:
         print_json([{"name": topic.name, "partitions": len(topic.partitions)} for topic in topics])

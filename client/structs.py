@@ -19,6 +19,8 @@ Partition = TopicPartition | tuple[str, int]
 EARLIEST: Final = -2
 LATEST: Final = -1
 """The two timestamps that ask for the first offset of a partition, and for its end."""
+SCHEMAS_TOPIC: Final = "_schemas"
+"""The topic in which a schema registry stores its state, unless it was given another one."""
 
 
 class LostJob(NamedTuple):
@@ -220,6 +222,11 @@ class TopicInfo(NamedTuple):
     partitions: tuple[PartitionInfo, ...]
     delays_for: UUID | None = None  # if it is an inbox or a ladder: the id of the topic whose delayed records it keeps
     is_copy: bool = False  # it has the setting `klamm.copy.of`, and is read-only until it is promoted
+
+    @property
+    def is_system(self) -> bool:
+        """True for the topics that lists show only on request: the internal ones, and that of the schema registry."""
+        return self.is_internal or self.name == SCHEMAS_TOPIC
 
     @property
     def main_topic(self) -> str:

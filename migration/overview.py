@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ..client.operations.units import size_text
-from ..client.structs import LATEST, NewTopic
+from ..client.structs import LATEST, SCHEMAS_TOPIC, NewTopic
 from ..proto.copies import COPY_OF
 from ..proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
@@ -15,7 +15,7 @@ from .groups import behind
 from .partition_copy import REFRESH_S
 from .rights import acls_of, missing_quotas
 from .source import Bounds
-from .survey import SCHEMAS_TOPIC, Migration, Pair, Selection, left_out_settings
+from .survey import Migration, Pair, Selection, left_out_settings
 from .target import Note, Target, now_ms
 from .verification import schemas_to_copy, snapshot
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
+from ..client.structs import SCHEMAS_TOPIC
 from ..cluster.topic_config import THROTTLE_KEYS, TIERING_KEYS, TOPIC_CONFIG_KEYS, validate
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.copies import COPY_OF, RESTORE_PREFIX
@@ -17,7 +18,6 @@ from ..schemas.registry_client import RegistryClient
 from .source import Source, SourceTopic
 from .target import FOR_DELAYS, Target, TargetTopic
 
-SCHEMAS_TOPIC: Final = "_schemas"
 """It is never copied. Schemas move from registry to registry."""
 _NOT_COPIED: Final = frozenset(
     {"min.insync.replicas", *TIERING_KEYS, COPY_OF, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}

@@ -22,13 +22,13 @@ from ..client import (
     TopicPartition,
     UnknownTopicOrPartitionError,
 )
+from ..client.structs import SCHEMAS_TOPIC
 from ..transport.timeouts import GrowingTimeouts
 from .log import LogError, LogInfo, LogRecord, UnusableTopicError
 from .records import CLEANUP_HEADERS
 
 logger = logging.getLogger(__name__)
 
-TOPIC: Final = "_schemas"
 _FLUSHED: Final = {"flush.messages": "1"}  # otherwise a power failure frees ids that records already name
 _TOPIC_CONFIGS: Final = {"cleanup.policy": "compact", "unclean.leader.election.enable": "false", **_FLUSHED}
 _TOMBSTONE_RETENTION_MS_MIN: Final = 1000
@@ -44,7 +44,9 @@ _RESCUE: Final = (
 class ClusterLog:
     """A `Log`. `client_arguments` are those that all clients take; -1 replicas means the cluster's default."""
 
-    def __init__(self, client_arguments: Mapping[str, Any], topic: str = TOPIC, replication_factor: int = -1) -> None:
+    def __init__(
+        self, client_arguments: Mapping[str, Any], topic: str = SCHEMAS_TOPIC, replication_factor: int = -1
+    ) -> None:
         arguments: dict[str, Any] = {"client_id": "klamm-registry", **client_arguments}
         self._topic = topic
         self._partition = TopicPartition(topic, 0)

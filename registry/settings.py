@@ -28,6 +28,7 @@ from typing import Any, Final, NamedTuple
 
 from ..client.config import admin_config
 from ..client.security import MECHANISMS, OAUTHBEARER, SECURITY_DEFAULTS, argument_name
+from ..client.structs import SCHEMAS_TOPIC
 from ..cluster.process.monitoring.config import MonitoringConfig
 from ..cluster.settings.config_errors import ConfigErrors
 from ..cluster.settings.config_file import read_properties
@@ -106,7 +107,7 @@ class RegistrySettings:
     listeners: tuple[Listener, ...] = setting(
         "listeners", (Listener("http", Address("127.0.0.1", 8081)),), _parse_listeners, "Where the API is served."
     )
-    topic: str = setting("kafkastore.topic", "_schemas", parse_text, "The topic that stores the schemas.")
+    topic: str = setting("kafkastore.topic", SCHEMAS_TOPIC, parse_text, "The topic that stores the schemas.")
     replication_factor: int | None = setting(
         "kafkastore.topic.replication.factor", None, parse_int(minimum=1, maximum=32_767), "For a new topic."
     )

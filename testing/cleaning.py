@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from ..client.structs import ConfigResource, ConfigResourceType, NewTopic
+from ..client.structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, NewTopic
 from ..proto.delays import BINDING
 from ..proto.errors import (
     GroupIdNotFoundError,
@@ -20,7 +20,7 @@ from ..proto.errors import (
 )
 from ..proto.identifiers import TopicPartition
 from .cluster_rules import Rules, read_rules, restore_rules
-from .kit_client import CHANGE_TIMEOUT_MS, SCHEMAS_TOPIC, KitClient
+from .kit_client import CHANGE_TIMEOUT_MS, KitClient
 from .topic import ensure_topic
 from .waiting import wait_for
 

@@ -40,8 +40,6 @@ if TYPE_CHECKING:
 
 CHANGE_TIMEOUT_MS: Final = 30_000
 """The timeout for calls that change the cluster. It is longer, because they cannot simply be repeated."""
-SCHEMAS_TOPIC: Final = "_schemas"
-"""The log of the schema registry."""
 _CALL_TIMEOUT_MS: Final = 3000
 _FETCH_BYTES: Final = 1024 * 1024
 _KEY = b"klamm-bad-record"

@@ -11,11 +11,12 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
 
+from ..client.structs import SCHEMAS_TOPIC
 from ..deploy.machine.errors import ClusterStateError
 from ..proto.identifiers import TopicPartition
 from ..schemas.registry_client import RegistryClient, RegistryError, RegistryUnavailableError, path_of
 from ..schemas.resolver import context_of, qualified
-from .kit_client import SCHEMAS_TOPIC, KitClient
+from .kit_client import KitClient
 from .waiting import NotYet, wait_for
 
 _LOG: Final = TopicPartition(SCHEMAS_TOPIC, 0)

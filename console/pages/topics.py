@@ -25,7 +25,7 @@ from . import schemas
 async def _listed(request: Request) -> Rows[TopicInfo]:
     wanted, internal = request.query_params.get("name", "").lower(), "internal" in request.query_params
     topics = await visit_of(request).admin().describe_topics()
-    shown = (each for each in topics if internal or not (each.is_internal or each.delays_for))
+    shown = (each for each in topics if internal or not (each.is_system or each.delays_for))
     return rows_of(request, [each for each in shown if wanted in each.name.lower()])
 
 

@@ -201,7 +201,9 @@ class Watcher:
         if source is None or cluster.metadata_end_offset != self._end_offset:
             topics = await admin.describe_topics(broker_id=source)
             self._described = tuple(each for topic in topics if not topic.is_internal for each in topic.partitions)
-            self._partitions = tuple(map(_partition, self._described))
+            self._partitions = tuple(
+                _partition(each) for topic in topics if not topic.is_system for each in topic.partitions
+            )
             self._end_offset = -1 if source is None else cluster.metadata_end_offset
         return cluster
 

@@ -29,12 +29,11 @@ from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
 from ...queue_settings import TAKES_DEAD_LETTERS
-from ...structs import ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
+from ...structs import SCHEMAS_TOPIC, ConfigEntry, ConfigResource, ConfigResourceType, ConsumerRecord, TopicInfo
 from ..offset_reset import SHARE
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedPartition, ArchivedTopic, Manifest
 from .comparison import SILENT_S_MAX, compare
 from .repair import repair
-from .schema_log import SCHEMAS_TOPIC
 from .settings import read_group_settings, read_topic_settings
 from .share_groups import ShareRow, read_share_group
 

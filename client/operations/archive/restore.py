@@ -12,12 +12,11 @@ from ....proto.errors import ClusterAuthorizationFailedError, ErrorCode, KafkaCo
 from ....proto.identifiers import TopicPartition
 from ...admin import AsyncAdmin
 from ...async_consumer import AsyncConsumer
-from ...structs import ConfigResource, ConfigResourceType, TopicInfo
+from ...structs import SCHEMAS_TOPIC, ConfigResource, ConfigResourceType, TopicInfo
 from .archive import Archive, ArchivedTopic, Manifest
 from .backup import READING
 from .restored import Restored
 from .rights import note_missing_rights, restore_quotas, restore_rights
-from .schema_log import SCHEMAS_TOPIC
 from .settings import restore_cluster_settings, restore_settings
 from .share_groups import restore_share_groups
 from .topic_restore import TopicRestore

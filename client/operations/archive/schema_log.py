@@ -6,13 +6,11 @@ Each of its records has its own offset in the key, and a registry ignores one th
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from ....proto.records.codec import DecodedRecord
     from .archive import Archive, ArchivedTopic
-
-SCHEMAS_TOPIC: Final = "_schemas"
 
 
 def is_bound_to_offset(key: bytes | None) -> bool:

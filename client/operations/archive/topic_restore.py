@@ -19,11 +19,11 @@ from ...admin import AsyncAdmin
 from ...arguments import FOR_ANY_RECORD
 from ...async_consumer import AsyncConsumer
 from ...producer import AsyncProducer
-from ...structs import EARLIEST, LATEST, ConfigResource, NewTopic, TopicInfo
+from ...structs import EARLIEST, LATEST, SCHEMAS_TOPIC, ConfigResource, NewTopic, TopicInfo
 from .archive import LIFETIME_SETTINGS, Archive, ArchivedTopic
 from .backup import Copied, read_range
 from .comparison import content_of
-from .schema_log import SCHEMAS_TOPIC, is_schema_log, without_lost_races
+from .schema_log import is_schema_log, without_lost_races
 from .settings import read_topic_settings
 
 _BATCH_BYTES: Final = 16 * 1024  # the usual `batch.size`: a share group gives a whole batch to one member

@@ -55,6 +55,12 @@ def test_topics(cluster: FakeCluster) -> None:
     )
 
 
+def test_the_topic_of_the_registry_is_listed_only_with_the_internal_ones(cluster: FakeCluster) -> None:
+    klamm("topics", "create", "_schemas", cluster=cluster)
+    assert "_schemas" not in klamm("topics", "list", cluster=cluster).stdout
+    assert "_schemas" in klamm("topics", "list", "--internal", cluster=cluster).stdout
+
+
 def test_a_full_disk_is_named_wherever_the_state_is(cluster: FakeCluster) -> None:
     for broker in cluster.brokers:
         broker.disk = BrokerDisk(total_bytes=1000, free_bytes=10, state=DISK_FULL)
