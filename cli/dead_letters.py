@@ -5,22 +5,14 @@ from __future__ import annotations
 import json
 import sys
 from collections import deque
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..client.operations import dead_letters
-from ..client.operations.dead_letters import PROGRESS_PREFIX, DeadLetter, LostJobError
-from ..client.operations.queues import queue_settings
+from ..client.operations.dead_letters import DeadLetter, DeadLetters, LostJobError
 from ..client.operations.record_json import json_line
 from ..client.operations.units import timestamp_text
 from ..client.operations.wording import count_of
-from ..client.queue_settings import DEAD_LETTER_TOPIC
-from ..proto.errors import KafkaError
-from ..proto.identifiers import TopicPartition
 from .completion import complete_queue
 from .terminal.output import (
     BootstrapServers,
@@ -37,7 +29,6 @@ from .terminal.output import (
 
 if TYPE_CHECKING:
     from ..client.admin import Admin
-    from ..client.consumer import Consumer
 
 Queue = Annotated[str, typer.Argument(help="The id of the share group.", autocompletion=complete_queue)]
 
@@ -62,9 +53,9 @@ def show(
         count += 1
         kept.setdefault(letter.record.partition, deque(maxlen=last)).append(letter)
 
-    with connected_admin(servers) as admin, _consumer(servers) as consumer:
-        topic = _topic_of(admin, queue)
-        dead_letters.read_dead_letters(consumer, queue, topic, _sent_until(admin, queue), keep, with_sent=with_sent)
+    with connected_admin(servers) as admin:
+        found = _letters_of(admin, servers, queue)
+        found.read(keep, with_sent=with_sent)
     letters = sorted((each for some in kept.values() for each in some), key=lambda each: each.record.timestamp)[-last:]
     if as_json:
         print_json([_document(each) for each in letters])
@@ -72,7 +63,7 @@ def show(
         columns = ("time", "topic", "partition", "offset", "attempts", "reason", "key", "value", "sent back")
         print_table(*without_empty_columns(columns, [_row(each) for each in letters], columns[-3:]))
     else:
-        print(f"{topic} has no dead letters of {queue}{'' if with_sent else ' that were not sent back'}.")
+        print(f"{found.topic} has no dead letters of {queue}{'' if with_sent else ' that were not sent back'}.")
     if count > len(letters):
         say(f"These are the last {len(letters)} of {count}. For more, use --last.", sys.stderr)
 
@@ -96,32 +87,18 @@ def send_back(
 
     Every other group that reads these topics gets them again, too. The queue remembers which were sent back.
     """
-    from ..client.arguments import FOR_ANY_RECORD
-    from ..client.producer import Producer
-
     servers = reachable_servers(bootstrap_servers)
-    with connected_admin(servers) as admin, ExitStack() as stack:
-        topic, producer = _topic_of(admin, queue), None
-        partitions = set(admin.list_share_group_offsets(queue))
-        if execute:
-            arguments: Any = {"client_id": "klamm-cli", "transactional_id": PROGRESS_PREFIX + queue, **FOR_ANY_RECORD}
-            producer = stack.enter_context(Producer(bootstrap_servers=servers, **arguments))
-            producer.init_transactions()
-        sent_until = _sent_until(admin, queue)
-        letters, sources = stack.enter_context(_consumer(servers)), stack.enter_context(_consumer(servers))
-        originals = partial(dead_letters.read_original, sources)
-        job_of = partial(dead_letters.job_of, partitions=partitions, originals=originals, from_source=from_source)
-        read = partial(dead_letters.read_dead_letters, letters, queue, topic, sent_until, with_sent=again)
-        sender = dead_letters.Sender(producer, queue, sent_until)
+    with connected_admin(servers) as admin:
         try:
-            lost = sender.send_all(read, job_of, limit=limit, skip_lost=skip_lost or not execute)
-        except KafkaError as error:
-            advice = ". To skip it, add --skip-lost" if isinstance(error, LostJobError) else ""
-            fail(f"stopped after {count_of(sender.sent, 'job')}: {error}{advice}")
+            jobs, lost, _ = _letters_of(admin, servers, queue).send_back(
+                execute=execute, limit=limit, from_source=from_source, again=again, skip_lost=skip_lost
+            )
+        except LostJobError as error:
+            fail(f"{error}. To skip it, add --skip-lost")
     if as_json:
-        print_json({"group_id": queue, "executed": execute, "jobs": sender.sent, "lost": lost})
+        print_json({"group_id": queue, "executed": execute, "jobs": jobs, "lost": lost})
     else:
-        _print_result(sender.sent, lost, execute=execute)
+        _print_result(jobs, lost, execute=execute)
 
 
 def queue_names(admin: Admin) -> list[str]:
@@ -143,25 +120,8 @@ def _print_result(sent: int, lost: list[str], *, execute: bool) -> None:
         say("Nothing was changed. To send them, add --execute.")
 
 
-def _topic_of(admin: Admin, queue: str) -> str:
-    topic = queue_settings(admin, queue)[DEAD_LETTER_TOPIC]
-    if not topic:
-        admin.describe_share_groups([queue])  # its error comes first
-        raise KafkaError(f"{queue!r} has no dead-letter topic. To give it one, run: klamm queues setup {queue}")
-    return topic
-
-
-def _sent_until(admin: Admin, queue: str) -> dict[TopicPartition, int]:
-    return {name: each.offset for name, each in admin.list_consumer_group_offsets(PROGRESS_PREFIX + queue).items()}
-
-
-@contextmanager
-def _consumer(servers: str | None) -> Iterator[Consumer]:
-    from ..client.consumer import Consumer
-
-    settings: Any = {"client_id": "klamm-consume", "auto_offset_reset": "earliest", "default_api_timeout_ms": 15_000}
-    with Consumer(bootstrap_servers=servers, **settings) as consumer:
-        yield consumer
+def _letters_of(admin: Admin, servers: str | None, queue: str) -> DeadLetters:
+    return DeadLetters(admin, {"bootstrap_servers": servers, "client_id": "klamm-cli"}, queue)
 
 
 def _row(letter: DeadLetter) -> tuple[object, ...]:

@@ -1,5 +1,6 @@
 """The settings of a job queue, and their defaults. Commands import them without loading gRPC."""
 
+import re
 from typing import Final
 
 START: Final = "share.auto.offset.reset"
@@ -22,3 +23,8 @@ DEFAULTS: Final = {
     BACKOFF_MAX: "3600000",
     COPY_RECORD: "true",
 }
+
+
+def dead_letter_topic_of(queue: str) -> str:
+    """Returns the name of the dead-letter topic that a queue gets by default."""
+    return f"dlq.{re.sub('[^a-zA-Z0-9._-]', '-', queue)}"

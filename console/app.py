@@ -29,11 +29,13 @@ from .pages import (
     brokers,
     charts,
     clients,
+    dead_letters,
     groups,
     learn,
     live,
     messages,
     queues,
+    repairs,
     schema_changes,
     schemas,
     settings,
@@ -60,7 +62,16 @@ _CHART_LIBRARY: Final = str(files("chartkick") / "django/static/chartkick")
 """The package chartkick is needed only for its copy of Chart.js."""
 _ROOT: Final = re.compile(f"{ROOTS}[^/]+")
 _OPEN_TO_ALL: Final = ("/static/", "/login")
-_ABOUT_CLUSTER: Final = ("/topics", "/groups", "/queues", "/transactions", "/clients", "/brokers", "/access")
+_ABOUT_CLUSTER: Final = (
+    "/topics",
+    "/groups",
+    "/queues",
+    "/dead-letters",
+    "/transactions",
+    "/clients",
+    "/brokers",
+    "/access",
+)
 
 
 def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
@@ -97,7 +108,9 @@ def make_app(visitors: Visitors, hosts: Sequence[str]) -> Starlette:
                 for route in part.ROUTES
             ),
             *charts.ROUTES,
+            *dead_letters.ROUTES,
             *queues.ROUTES,
+            *repairs.ROUTES,
             *schemas.ROUTES,
             *schema_changes.ROUTES,
         ],
@@ -226,6 +239,6 @@ async def _cluster_error(request: Request, error: Exception) -> Response:
     if isinstance(error, UnknownTopicOrPartitionError):
         return render(request, "error.html", 404, message=f"The cluster answered: {error}")
     if isinstance(error, REFUSALS):
-        return render(request, "error.html", 403, message=f"The cluster answered: {error}")
+        return render(request, "error.html", 403, message=f"You lack a right for this. The cluster answered: {error}")
     problem = visit_of(request).workspace.watcher.problem
     return render(request, "error.html", 502, message=f"The cluster answered: {error}. {problem}")

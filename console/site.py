@@ -17,7 +17,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
 
-from ..client.operations.units import duration_text, size_text
+from ..client.operations.units import duration_text, size_text, timestamp_text
 from ..client.operations.wording import count_of, partition_list, time_span
 from ..deploy.machine.errors import DeployError
 from ..proto.errors import (
@@ -25,6 +25,7 @@ from ..proto.errors import (
     GroupAuthorizationFailedError,
     KafkaError,
     TopicAuthorizationFailedError,
+    TransactionalIdAuthorizationFailedError,
 )
 from ..schemas.registry_client import RegistryError, RegistryUnavailableError
 from ..transport.http_limits import EXCHANGE
@@ -62,6 +63,7 @@ _pages.filters["partition_list"] = partition_list
 _pages.filters["size"] = lambda size_bytes: "?" if size_bytes is None else size_text(int(size_bytes))
 _pages.filters["size_hint"] = size_hint
 _pages.filters["span"] = time_span
+_pages.filters["time"] = lambda time_ms: timestamp_text(time_ms).replace("T", " ").removesuffix("+00:00")
 _pages.filters["path"] = lambda text: quote(str(text), safe="")  # one segment of an address
 
 
@@ -88,6 +90,11 @@ def render(request: Request, template: str, status: int = 200, **values: Any) ->
         **values,
     )
     return HTMLResponse(encoded(text), status)
+
+
+def fragment(request: Request, template: str, **values: Any) -> str:
+    """A piece of HTML that a script adds to a page."""
+    return _pages.get_template(template).render(root=root_of(request), **values)
 
 
 def encoded(text: str) -> bytes:
@@ -187,7 +194,9 @@ def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
                 notice = Notice(await do(request, form))
             except (KafkaError, RegistryUnavailableError) as error:
                 # A change can have many parts, and after a timeout its outcome is unknown.
-                notice = Notice(f"That has failed, at least in part: {error}", is_error=True)
+                is_denied = isinstance(error, (*REFUSALS, TransactionalIdAuthorizationFailedError))
+                why = ", because you lack a right" if is_denied else ""
+                notice = Notice(f"That has failed, at least in part{why}: {error}", is_error=True)
             except (DeployError, RegistryError, ValueError, KeyError) as error:
                 reason = str(error.args[0] if isinstance(error, KeyError) else error)
                 notice = Notice(f"Nothing was changed: {reason}", is_error=True)

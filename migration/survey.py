@@ -18,7 +18,6 @@ from ..schemas.registry_client import RegistryClient
 from .source import Source, SourceTopic
 from .target import FOR_DELAYS, Target, TargetTopic
 
-"""It is never copied. Schemas move from registry to registry."""
 _NOT_COPIED: Final = frozenset(
     {"min.insync.replicas", *TIERING_KEYS, COPY_OF, BINDING, *THROTTLE_KEYS, *WITHOUT_EFFECT}
 )
@@ -39,6 +38,7 @@ class Selection:
         def matches(patterns: Sequence[str]) -> bool:
             return any(fnmatchcase(each, pattern) for each in names for pattern in patterns)
 
+        # The topic of the registry is never copied: schemas move from registry to registry.
         return matches(self.patterns or ("*",)) and not matches((SCHEMAS_TOPIC, *self.excluded))
 
     def may_have(self, name: str) -> bool:

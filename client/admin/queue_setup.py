@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Final
@@ -18,7 +17,16 @@ from ...proto.errors import (
     UnknownTopicOrPartitionError,
 )
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
-from ..queue_settings import ATTEMPTS, BACKOFF, BACKOFF_MAX, DEAD_LETTER_TOPIC, DEFAULTS, LOCK, TAKES_DEAD_LETTERS
+from ..queue_settings import (
+    ATTEMPTS,
+    BACKOFF,
+    BACKOFF_MAX,
+    DEAD_LETTER_TOPIC,
+    DEFAULTS,
+    LOCK,
+    TAKES_DEAD_LETTERS,
+    dead_letter_topic_of,
+)
 from ..structs import ConfigResource, ConfigResourceType, NewTopic
 from .delay_setup import AsyncDelayAdmin, create_topic, find_topic
 
@@ -99,7 +107,7 @@ async def _ensure(
         return
     topics = topics or sorted(begun) or [name]
     own = {each.name: each.value or "" for each in entries if each.source == "GROUP"}
-    wanted = {**DEFAULTS, DEAD_LETTER_TOPIC: f"dlq.{re.sub('[^a-zA-Z0-9._-]', '-', name)}", **own, **given}
+    wanted = {**DEFAULTS, DEAD_LETTER_TOPIC: dead_letter_topic_of(name), **own, **given}
     # Not what the group has already: brokers would then write another user's dead letters with the caller's rights.
     changes = {key: value for key, value in wanted.items() if own.get(key) != value}
     dead_letters, is_new = wanted[DEAD_LETTER_TOPIC], False

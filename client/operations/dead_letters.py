@@ -1,4 +1,4 @@
-"""The dead letters of a share group (KIP-1191): reads them, and sends them back to the topics that they come from.
+"""The dead letters of a share group (KIP-1191): reads them, sends them back to their topics, or discards them.
 
 A dead letter stays in its topic when it is sent back. The progress is stored as the committed offsets of a
 consumer group, in one transaction with the records. So neither a second run nor two at once send a letter twice.
@@ -8,21 +8,32 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Collection, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from uuid import UUID
 
 from ...proto import dead_letter_headers as names
-from ...proto.errors import KafkaError
+from ...proto.errors import KafkaError, UnknownTopicIdError
 from ...proto.identifiers import TopicPartition
+from ..queue_settings import DEAD_LETTER_TOPIC
 from ..structs import ConsumerRecord
+from .queues import queue_settings
 from .reading import partitions_of, read_records
+from .trim import check_trimmable
+from .wording import count_of
 
 if TYPE_CHECKING:
+    from ..admin import Admin
     from ..consumer import Consumer
     from ..producer import Producer
 
 PROGRESS_PREFIX: Final = "klamm-sent-back."
 """With the name of the share group: the id of the consumer group, and the transactional id."""
 _LETTERS_A_TRANSACTION: Final = 100
+_EXAMPLES_MAX: Final = 20
+_CONSUMER: Final[Mapping[str, Any]] = {"auto_offset_reset": "earliest", "default_api_timeout_ms": 15_000}
 
 
 class Origin(NamedTuple):
@@ -59,6 +70,162 @@ Originals = Callable[[Origin], ConsumerRecord | None]
 """Returns the record that a dead letter stands for, or None if its topic no longer has it."""
 
 
+@dataclass
+class Selection:
+    """Some of a queue's dead letters. A dry run returns one, so that the real run can be limited to the same ones."""
+
+    topic_id: UUID
+    offsets: dict[int, range] = field(default_factory=dict)  # by partition of the dead-letter topic
+    count: int = 0
+    examples: list[ConsumerRecord] = field(default_factory=list)  # the first few
+    job_topics: set[str] = field(default_factory=set)
+
+    def add(self, letter: DeadLetter) -> None:
+        """Call this in the order of each partition's offsets."""
+        record = letter.record
+        earlier = self.offsets.get(record.partition)
+        self.offsets[record.partition] = range(earlier.start if earlier else record.offset, record.offset + 1)
+        self.count += 1
+        self.job_topics.add(letter.origin.topic)
+        if len(self.examples) < _EXAMPLES_MAX:
+            self.examples.append(record)
+
+
+class SentBack(NamedTuple):
+    """The result of `DeadLetters.send_back`."""
+
+    jobs: int
+    lost: list[str]  # why the other letters were skipped
+    letters: Selection
+
+
+class DeadLetters:
+    """The dead letters of one queue. Its methods block, and raise `KafkaError`."""
+
+    def __init__(
+        self, admin: Admin, settings: Mapping[str, Any], queue: str, on_poll: Callable[[], object] = lambda: None
+    ) -> None:
+        """`settings` are those of the clients. `on_poll` is called often while reading, and can raise to stop that."""
+        self._admin, self._settings, self._queue, self._on_poll = admin, settings, queue, on_poll
+        self.topic: Final = queue_settings(admin, queue)[DEAD_LETTER_TOPIC]
+        if not self.topic:
+            admin.describe_share_groups([queue])  # its error comes first
+            raise KafkaError(f"{queue!r} has no dead-letter topic. To give it one, run: klamm queues setup {queue}")
+
+    def read(
+        self,
+        on_letter: Callable[[DeadLetter], object],
+        *,
+        with_sent: bool = False,
+        on_other: Callable[[ConsumerRecord], object] = lambda _: None,
+    ) -> None:
+        """Reads the letters that are in the topic now, in order within each partition.
+
+        Those that were sent back are left out unless `with_sent`. Queues can share a topic: `on_other` gets the rest.
+        """
+        sent_until = self._sent_until()
+
+        def pass_on(record: ConsumerRecord) -> None:
+            origin = origin_of(record.headers)
+            if origin is None or origin.group != self._queue:
+                on_other(record)
+            else:
+                is_sent_back = record.offset < sent_until.get(TopicPartition(self.topic, record.partition), 0)
+                on_letter(DeadLetter(record, origin, is_sent_back))
+
+        with self._consumer() as consumer:
+            partitions = partitions_of(consumer, [self.topic], ())
+            firsts, ends = consumer.beginning_offsets(partitions), consumer.end_offsets(partitions)
+            consumer.assign(partitions)
+            for each in partitions:
+                consumer.seek(each, min(ends[each], max(firsts[each], 0 if with_sent else sent_until.get(each, 0))))
+            read_records(consumer, ends, pass_on, on_poll_end=self._on_poll)
+
+    def send_back(
+        self,
+        *,
+        execute: bool,
+        only: Selection | None = None,
+        limit: int | None = None,
+        from_source: bool = False,
+        again: bool = False,
+        skip_lost: bool = False,
+    ) -> SentBack:
+        """Writes the jobs to their topics again, or without `execute` only counts them. See `Sender.send_all`."""
+        from ..arguments import FOR_ANY_RECORD
+        from ..producer import Producer
+
+        chosen, partitions = self._new_selection(only), set(self._admin.list_share_group_offsets(self._queue))
+
+        def read(add: Callable[[DeadLetter], None]) -> None:
+            def add_if_chosen(letter: DeadLetter) -> None:
+                if only is None or letter.record.offset in only.offsets.get(letter.record.partition, ()):
+                    add(letter)
+
+            self.read(add_if_chosen, with_sent=again)
+
+        def job(letter: DeadLetter) -> ConsumerRecord:
+            chosen.add(letter)
+            return job_of(letter, partitions, partial(read_original, sources), from_source=from_source)
+
+        with ExitStack() as stack:
+            sources, producer = stack.enter_context(self._consumer()), None
+            if execute:
+                arguments: Any = {**self._settings, **FOR_ANY_RECORD, "transactional_id": PROGRESS_PREFIX + self._queue}
+                producer = stack.enter_context(Producer(**arguments))
+                producer.init_transactions()
+            sender = Sender(producer, self._queue, self._sent_until())
+            try:
+                lost = sender.send_all(read, job, limit=limit, skip_lost=skip_lost or not execute)
+            except KafkaError as error:
+                if execute:
+                    error.args = (f"stopped after {count_of(sender.sent, 'job')}: {error}",)
+                raise
+        return SentBack(sender.sent, lost, chosen)
+
+    def plan_discard(self, limit: int | None = None) -> Selection:
+        """Returns the first `limit` letters that were not sent back, or all. Changes nothing.
+
+        A log can only lose its beginning, so this refuses letters that come after a record that is not the queue's.
+        """
+        check_trimmable(self._admin, self.topic)
+        chosen, shared = self._new_selection(), set[int]()
+
+        def add(letter: DeadLetter) -> None:
+            if letter.is_sent_back or chosen.count == limit:
+                return
+            if letter.record.partition in shared:
+                raise KafkaError(
+                    f"{self.topic} also has records that are not dead letters of {self._queue}, and discarding would "
+                    "delete them too. Give the queue a dead-letter topic of its own"
+                )
+            chosen.add(letter)
+
+        self.read(add, with_sent=True, on_other=lambda record: shared.add(record.partition))
+        return chosen
+
+    def discard(self, letters: Selection) -> None:
+        """Deletes the letters that `plan_discard` has returned, and the older ones, which were sent back."""
+        self._new_selection(letters)
+        self._admin.delete_records({(self.topic, number): each.stop for number, each in letters.offsets.items()})
+
+    def _new_selection(self, earlier: Selection | None = None) -> Selection:
+        """Also checks that the offsets of an earlier one still mean the same records."""
+        (topic,) = self._admin.describe_topics([self.topic])
+        if earlier is not None and earlier.topic_id != topic.topic_id:
+            raise UnknownTopicIdError(f"the dead-letter topic of {self._queue} was replaced in the meantime")
+        return Selection(topic.topic_id)
+
+    def _sent_until(self) -> dict[TopicPartition, int]:
+        committed = self._admin.list_consumer_group_offsets(PROGRESS_PREFIX + self._queue)
+        return {name: each.offset for name, each in committed.items()}
+
+    def _consumer(self) -> Consumer:
+        from ..consumer import Consumer
+
+        return Consumer(**{**self._settings, **_CONSUMER})
+
+
 def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | None:
     """Reads the headers of a record. None if it is not a dead letter. Pure."""
     texts = {
@@ -73,36 +240,6 @@ def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | N
     except (KeyError, ValueError):
         return None
     return origin if 0 <= partition < 2**31 and 0 <= offset < 2**63 else None
-
-
-def read_dead_letters(
-    consumer: Consumer,
-    group_id: str,
-    topic: str,
-    sent_until: Mapping[TopicPartition, int],
-    on_letter: Callable[[DeadLetter], object],
-    *,
-    with_sent: bool = False,
-) -> None:
-    """Reads the group's dead letters that are in the topic now, in order within each partition.
-
-    Those below `sent_until` were sent back, and are left out unless `with_sent`.
-
-    :raises KafkaError: the topic does not exist, or cannot be read
-    """
-    partitions = partitions_of(consumer, [topic], ())
-    firsts, ends = consumer.beginning_offsets(partitions), consumer.end_offsets(partitions)
-    consumer.assign(partitions)
-    for each in partitions:
-        consumer.seek(each, min(ends[each], max(firsts[each], 0 if with_sent else sent_until.get(each, 0))))
-
-    def pass_on(record: ConsumerRecord) -> None:
-        origin = origin_of(record.headers)
-        if origin is not None and origin.group == group_id:  # groups can share a topic
-            is_sent_back = record.offset < sent_until.get(TopicPartition(topic, record.partition), 0)
-            on_letter(DeadLetter(record, origin, is_sent_back))
-
-    read_records(consumer, ends, pass_on)
 
 
 def read_original(consumer: Consumer, origin: Origin) -> ConsumerRecord | None:

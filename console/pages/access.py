@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
+
 from starlette.datastructures import FormData
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ...client.admin import AsyncAdmin
-from ...client.operations.quotas import matching_quotas, quota_rows
+from ...client.admin.security import ClientQuota
+from ...client.operations.quotas import entity_text, limit_text, matching_quotas, parse_limit
+from ...cluster.security.quotas import CLIENT_ID, CLIENT_QUOTAS, CONNECTION_CREATION_RATE, IP, USER
 from ...proto.access_control import (
     ANYTHING,
     CLUSTER_NAME,
@@ -21,7 +24,7 @@ from ...proto.access_control import (
     ResourceType,
 )
 from ...proto.errors import ErrorCode, KafkaError
-from ..site import ROWS_MAX, change, render, rows_of, text_of, visit_of
+from ..site import change, if_allowed, render, rows_of, text_of, visit_of
 
 
 async def page(request: Request) -> Response:
@@ -33,27 +36,23 @@ async def page(request: Request) -> Response:
         if error.error_code is not ErrorCode.SECURITY_DISABLED:
             raise
         has_authorizer = False
+    quotas = await if_allowed(admin.describe_client_quotas())  # they need another right than the ACLs
+    limits = [
+        (each.entity, *limit) for each in matching_quotas(quotas or (), {}) for limit in sorted(each.limits.items())
+    ]
     return render(
         request,
         "access.html",
         entries=rows_of(request, sorted(entries, key=lambda each: (each.principal, each.resource_type, each.name))),
         has_authorizer=has_authorizer,
         users=await admin.describe_user_scram_credentials(),
-        quotas=await _quota_rows(admin),
-        rows_max=ROWS_MAX,
+        quotas=None if quotas is None else rows_of(request, limits, "quotas"),
+        quota_keys=[*sorted(CLIENT_QUOTAS), CONNECTION_CREATION_RATE],
+        entity_text=entity_text,
+        limit_text=limit_text,
         resource_types=list(SUPPORTED_OPERATIONS),
         operations=[Operation.ALL, *dict.fromkeys(each for some in SUPPORTED_OPERATIONS.values() for each in some)],
     )
-
-
-async def _quota_rows(admin: AsyncAdmin) -> list[tuple[str, str, str]] | None:
-    """Returns the quotas, or None if the visitor may not see them. They need a different right than the ACLs."""
-    try:
-        return quota_rows(matching_quotas(await admin.describe_client_quotas(), {}))
-    except KafkaError as error:
-        if error.error_code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            raise
-        return None
 
 
 def _entry(form: FormData) -> AccessControlEntry:
@@ -98,10 +97,36 @@ async def _delete_user(request: Request, form: FormData) -> str:
     return f"{user} can no longer log in by {mechanism}."
 
 
+async def _set_quota(request: Request, form: FormData) -> str:
+    names = {kind: str(form.get(kind, "")).strip() for kind in (USER, CLIENT_ID, IP)}
+    names[USER] = names[USER].removeprefix("User:")  # as in rules; here it would match nobody
+    entity = {kind: None if name == "<default>" else name for kind, name in names.items() if name}
+    if not entity:
+        raise ValueError("name a user, a client id or an address")
+    key = text_of(form, "key")
+    try:
+        limit = parse_limit(key, text_of(form, "limit"))
+    except KafkaError as error:
+        raise ValueError(str(error)) from None  # nothing was changed
+    await visit_of(request).admin().alter_client_quotas([ClientQuota(entity, {key: limit})])
+    return f"{key} is now {limit_text(key, limit)} for {entity_text(entity)}."
+
+
+async def _remove_quota(request: Request, form: FormData) -> str:
+    admin, key, seen = visit_of(request).admin(), text_of(form, "key"), json.loads(text_of(form, "quota"))
+    for quota in await admin.describe_client_quotas():
+        if [quota.entity, quota.limits.get(key)] == seen:
+            await admin.alter_client_quotas([ClientQuota(quota.entity, {key: None})])
+            return f"Removed {key} of {entity_text(quota.entity)}."
+    raise ValueError("this quota was changed or removed in the meantime")
+
+
 ROUTES = [
     Route("/access", page),
     Route("/access/rules", change(_add), methods=["POST"]),
     Route("/access/rules/remove", change(_remove), methods=["POST"]),
+    Route("/access/quotas", change(_set_quota), methods=["POST"]),
+    Route("/access/quotas/remove", change(_remove_quota), methods=["POST"]),
     Route("/access/users", change(_set_password), methods=["POST"]),
     Route("/access/users/remove", change(_delete_user), methods=["POST"]),
 ]

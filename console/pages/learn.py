@@ -1,14 +1,18 @@
-"""The page "Learn", which explains each term of the live page in a few sentences."""
+"""The page "Learn", which explains the terms of the live page, and links to the documentation."""
 
 from __future__ import annotations
 
+from importlib import metadata
+from pathlib import Path
 from typing import Final
 
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.routing import Route
 
-from ..site import render
+from ..local_nodes import FolderNodes
+from ..site import render, visit_of
 
 RULES: Final = {  # those that watch/events.py names, as docs/internals/rules.md has them
     1: "There is at most one leader per partition and leader epoch. The leader epoch never decreases.",
@@ -23,10 +27,25 @@ RULES: Final = {  # those that watch/events.py names, as docs/internals/rules.md
     20: "A broker serves no requests before it has loaded the metadata up to its own registration.",
     26: "A controlled shutdown first moves the leaders, and no write fails.",
 }
+_DOCUMENTS: Final = ("security/access", "internals/rules")
 
 
 async def page(request: Request) -> Response:
-    return render(request, "learn.html", rules=RULES)
+    return render(
+        request, "learn.html", rules=RULES, can_break=isinstance(visit_of(request).workspace.nodes, FolderNodes)
+    )
 
 
-ROUTES = [Route("/learn", page)]
+def document(request: Request) -> Response:
+    """A page of the documentation: on the project's site if the package names one, or else from the source tree."""
+    if (name := request.path_params["name"]) not in _DOCUMENTS:
+        raise HTTPException(404)
+    urls = dict(each.split(", ", 1) for each in metadata.metadata("klamm").get_all("Project-URL") or ())
+    if site := urls.get("Documentation"):
+        return RedirectResponse(f"{site.rstrip('/')}/{name}/", 303)
+    if (file := Path(__file__).parents[2] / "docs" / f"{name}.md").is_file():
+        return PlainTextResponse(file.read_bytes())
+    raise HTTPException(404, f"This installation has no documentation. The page is docs/{name}.md in Klamm's source.")
+
+
+ROUTES = [Route("/learn", page), Route("/docs/{name:path}", document)]

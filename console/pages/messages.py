@@ -7,7 +7,7 @@ import io
 import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import Final
 
 from starlette.datastructures import FormData
@@ -17,7 +17,6 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from ...client import AsyncProducer
-from ...client.operations.units import timestamp_text
 from ...client.structs import LATEST
 from ...proto.errors import KafkaError
 from ...schemas.registry_client import RegistryError
@@ -25,7 +24,7 @@ from ...schemas.wire_format import Part
 from ..records.contents import ShownRecord
 from ..records.field_filter import parse_filter
 from ..search import Query, Scanned, as_dict, search, tail
-from ..site import OFFSETS_MS_MAX, admit_reader, change, encoded, render, time_ms_of, visit_of
+from ..site import OFFSETS_MS_MAX, admit_reader, change, encoded, fragment, render, time_ms_of, visit_of
 
 _SHOWN_MAX: Final = 500
 _EXPORTED_MAX: Final = 100_000
@@ -88,13 +87,7 @@ async def page(request: Request) -> Response:
         error=error,
         hides=workspace.contents.hides_in(topic),
         encodes=workspace.contents.encodes_in(topic),
-        time=time_text,
     )
-
-
-def time_text(timestamp_ms: int) -> str:
-    """In UTC."""
-    return timestamp_text(timestamp_ms).replace("T", " ").removesuffix("+00:00")
 
 
 async def _checked_query(request: Request, given: Mapping[str, str], limit_max: int) -> Query:
@@ -111,15 +104,14 @@ async def _checked_query(request: Request, given: Mapping[str, str], limit_max: 
 
 
 async def live(request: Request) -> Response:
-    """Server-sent events, one for each new record."""
+    """Server-sent events, each with the HTML of a new record."""
     query, workspace = await _checked_query(request, request.query_params, _SHOWN_MAX), visit_of(request).workspace
 
     async def lines() -> AsyncIterator[str]:
         yield ": connected\n\n"
         with suppress(KafkaError):  # the browser reconnects, and gets the error then
             async for record in tail(workspace.settings, query, workspace.contents):
-                event = {"time": time_text(record.timestamp), **asdict(record)}
-                yield f"data: {json.dumps(event)}\n\n"
+                yield f"data: {json.dumps(fragment(request, 'record.html', record=record))}\n\n"
 
     return StreamingResponse(lines(), media_type="text/event-stream")
 

@@ -6,22 +6,24 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
+from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client.operations import queues
-from ...client.operations.dead_letters import PROGRESS_PREFIX
+from ...client.operations.dead_letters import PROGRESS_PREFIX, origin_of
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
-from ...client.queue_settings import DEAD_LETTER_TOPIC
+from ...client.operations.units import shown_value
+from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, dead_letter_topic_of
 from ...proto import dead_letter_headers
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
 from ..records.contents import ShownRecord
 from ..search import Query, Scanned, search
-from ..site import OFFSETS_MS_MAX, admit_reader, failing_fast, if_allowed, render, rows_of, visit_of
-from .messages import time_text, unreadable_partitions
+from ..site import OFFSETS_MS_MAX, admit_reader, change, failing_fast, if_allowed, render, rows_of, text_of, visit_of
+from .messages import unreadable_partitions
 
 LETTERS_MAX: Final = 20
 
@@ -55,6 +57,8 @@ async def queue_page(request: Request) -> Response:
     described = await if_allowed(admin.describe_configs([resource]))
     settings = None if described is None else {each.name: each.value for each in described[resource]}
     topic = None if settings is None else settings.get(DEAD_LETTER_TOPIC) or ""
+    own = {each.name for each in (described or {}).get(resource, ()) if each.source == "GROUP"}
+    new_defaults = {name: shown_value(name, value) for name, value in DEFAULTS.items() if name not in own}
     letters: list[ShownRecord] = []
     scanned, error = Scanned(), ""
     try:
@@ -70,14 +74,15 @@ async def queue_page(request: Request) -> Response:
         backlog=backlog_of(offsets.values()),
         scheduled=await admin.count_scheduled({each.topic for each in offsets}),
         topic=topic,
+        usual_topic=dead_letter_topic_of(group_id),
         letters=letters,
         sent_until={name.partition: each.offset for name, each in (sent or {}).items() if name.topic == topic},
         scanned=scanned,
         error=error,
-        names=dead_letter_headers,
+        origin_of=origin_of,
+        new_defaults=new_defaults,
         attempts=attempts_text,
         retention_warnings=retention_warnings,
-        time=time_text,
     )
 
 
@@ -89,4 +94,33 @@ async def _dead_letters(request: Request, group_id: str, topic: str, scanned: Sc
     return [record async for record in search(workspace.settings, query, scanned, workspace.contents)][::-1]
 
 
-ROUTES = [Route("/queues", failing_fast(listing)), Route("/queues/{group:path}", failing_fast(queue_page))]
+async def _create(request: Request, form: FormData) -> str:
+    admin, name, topic = visit_of(request).admin(), text_of(form, "name"), str(form.get("topic", "")).strip()
+    if any(each.group_id == name for each in await admin.list_share_groups()):
+        raise ValueError(f"the queue {name} exists already")
+    await _settings(request, name)
+    await admin.ensure_queue(name, topics=[topic or name])
+    return f"The queue {name} is ready for workers."
+
+
+async def _add_dead_letter_topic(request: Request, form: FormData) -> str:
+    admin, name = visit_of(request).admin(), text_of(form, "name")
+    await admin.describe_share_groups([name])  # a queue that was deleted in the meantime must not come back
+    if (await _settings(request, name)).get(DEAD_LETTER_TOPIC):
+        raise ValueError(f"the queue {name} has got a dead-letter topic in the meantime")
+    await admin.ensure_queue(name, dead_letter_topic=dead_letter_topic_of(name), delays=False)
+    return f"The dead letters of {name} now go to {dead_letter_topic_of(name)}."
+
+
+async def _settings(request: Request, name: str) -> dict[str, str]:
+    """Call this before `ensure_queue`, which silently changes nothing for a user who may not see the settings."""
+    (entries,) = (await visit_of(request).admin().describe_configs([queues.group_resource(name)])).values()
+    return {each.name: each.value for each in entries}
+
+
+ROUTES = [
+    Route("/queues", failing_fast(listing)),
+    Route("/queues", change(_create), methods=["POST"]),
+    Route("/queues/dead-letter-topic", change(_add_dead_letter_topic), methods=["POST"]),
+    Route("/queues/{group:path}", failing_fast(queue_page)),
+]

@@ -20,6 +20,7 @@ from ..shown_settings import entered_value, topic_settings
 from ..site import Rows, change, if_allowed, number_of, render, rows_of, text_of, visit_of
 from ..topic_usage import Committed, Offsets, offsets_of, readers_of, sizes_of, tiers_of
 from . import schemas
+from .repairs import repair_of
 
 
 async def _listed(request: Request) -> Rows[TopicInfo]:
@@ -80,6 +81,7 @@ async def topic_page(request: Request) -> Response:
         request,
         "topic.html",
         faults=fault_lines(reported),
+        repairs=[(each, repair_of(each)) for each in reported.faults if repair_of(each)],
         notes=note_lines(reported),
         topic=topic,
         state=_state(request, topic),

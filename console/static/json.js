@@ -1,4 +1,4 @@
-// Indents JSON, and lets people fold its objects and lists.
+// Indents the JSON of a record that is opened, and lets people fold its objects and lists.
 // It works on the text: JSON.parse would round long numbers, such as ids, and drop repeated names.
 
 const TOKEN = /"(?:[^"\\]|\\.)*"?|[{}[\],:]|[^\s{}[\],:"]+/gs;
@@ -23,7 +23,7 @@ function isJson(text) {
 }
 
 // Returns null if the text is no object or list. Of a text that was shortened, it shows the beginning.
-export function foldable(text, isShortened) {
+function foldable(text, isShortened) {
   if (!/^\s*(\{\s*"|\[)/.test(text) || !(isShortened || isJson(text))) return null;
   const tokens = [...text.matchAll(TOKEN)];
   const whole = document.createElement("div");
@@ -62,3 +62,12 @@ export function foldable(text, isShortened) {
   }
   return whole;
 }
+
+function indent({ target }) {
+  for (const plain of target.matches(".record[open]") ? target.querySelectorAll("pre") : []) {
+    const indented = foldable(plain.textContent, "shortened" in plain.dataset);
+    if (indented) plain.replaceWith(indented);
+  }
+}
+
+document.addEventListener("toggle", indent, { capture: true }); // this event does not bubble

@@ -1,6 +1,4 @@
-// Shows new records as they are written, indents JSON, and keeps the links for saving in step with the search.
-
-import { foldable } from "./json.js";
+// Shows new records as they are written, and keeps the links for saving in step with the search.
 
 const form = document.getElementById("search");
 const button = document.getElementById("live");
@@ -8,9 +6,8 @@ const list = document.getElementById("records");
 const query = new URLSearchParams(location.search);
 const SHOWN_MAX = 500;
 const found = document.getElementById("found");
-const fold = document.getElementById("fold");
-const LENGTH_MAX = 5000; // of a key or value, as in the template
-let isFolded = false;
+const openAll = document.getElementById("open");
+let areOpen = false;
 let arrived = 0;
 let stream = null;
 
@@ -20,60 +17,18 @@ for (const id of ["json", "csv"]) {
   link.href = `${location.pathname}.${id}?${query}`;
 }
 
-function element(tag, text, className = "") {
-  const made = document.createElement(tag);
-  made.textContent = text;
-  if (className) made.className = className;
-  return made;
+// The server has made the HTML from the same template as the other records, and has escaped what is in them.
+function add(html) {
+  list.insertAdjacentHTML("afterbegin", html);
+  list.firstElementChild.open = areOpen;
+  if (found) found.textContent = `${++arrived} new record${arrived === 1 ? "" : "s"} since you began to watch.`;
+  while (list.children.length > SHOWN_MAX) list.lastElementChild.remove();
 }
 
-function note({ schema, problem, link }) {
-  const made = element("small", "", problem && "bad");
-  const name = link ? Object.assign(element("a", schema), { href: document.body.dataset.root + link }) : schema;
-  made.append(...(problem ? [`Not decoded${schema && " with "}`, name, `: ${problem}`] : [name]));
-  return made;
-}
-
-// As the template does it.
-function content(part, missing) {
-  const cell = element("td", "");
-  if (part === null) {
-    cell.append(element("i", missing));
-    return cell;
-  }
-  const [text, isShortened] = [part.text.slice(0, LENGTH_MAX), part.text.length > LENGTH_MAX];
-  cell.append(foldable(text, isShortened) ?? element("pre", text));
-  if (isShortened) cell.append(element("small", `Shortened from ${part.text.length} characters.`));
-  if (part.problem || part.schema) cell.append(note(part));
-  return cell;
-}
-
-function add(record) {
-  const row = document.createElement("tr");
-  row.append(element("td", record.time), element("td", record.partition, "number"), element("td", record.offset, "number"));
-  row.append(content(record.key, "none"), content(record.value, "deleted (tombstone)"));
-  if (record.headers.length) {
-    row.lastChild.append(element("small", record.headers.map(([name, text]) => `${name}=${text}`).join(" ")));
-  }
-  applyFold(row);
-  list.prepend(row);
-  if (found) found.textContent = `${++arrived} new record${arrived === 1 ? "" : "s"} since you watch.`;
-  while (list.rows.length > SHOWN_MAX) list.deleteRow(-1);
-}
-
-function applyFold(within) {
-  for (const outermost of within.querySelectorAll(".json > details")) outermost.open = !isFolded;
-}
-
-for (const plain of list.querySelectorAll("pre")) {
-  const indented = foldable(plain.textContent, "shortened" in plain.dataset);
-  if (indented) plain.replaceWith(indented);
-}
-
-fold.addEventListener("click", () => {
-  isFolded = !isFolded;
-  fold.textContent = isFolded ? "Unfold all" : "Fold all";
-  applyFold(list);
+openAll.addEventListener("click", () => {
+  areOpen = !areOpen;
+  openAll.textContent = areOpen ? "Close all" : "Open all";
+  for (const record of list.children) record.open = areOpen;
 });
 
 button.addEventListener("click", () => {

@@ -1,0 +1,49 @@
+"""Buttons for the last resorts that nodes suggest when they report a fault. Each of them can lose records."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from starlette.datastructures import FormData
+from starlette.requests import Request
+from starlette.routing import Route
+
+from ...client.structs import Problem
+from ...proto.identifiers import TopicPartition
+from ..site import change, number_of, text_of, visit_of
+
+_COMMANDS: Final = {
+    "give-up": "klamm partitions give-up-damaged",
+    "elect": "klamm partitions elect-leaders",
+    "trim": "klamm topics trim",
+}
+
+
+def repair_of(fault: Problem) -> str | None:
+    """Only the node knows whether a fault needs a person's decision, and its message then names the command."""
+    return next((name for name, command in _COMMANDS.items() if command in fault.message), None)
+
+
+async def _repair(request: Request, form: FormData) -> str:
+    admin = visit_of(request).admin()
+    partition = TopicPartition(request.path_params["topic"], number_of(form, "partition"))
+    if text_of(form, "confirmation") != partition.topic:
+        raise ValueError("to confirm this, type the name of the topic")
+    faults, seen = (await admin.describe_cluster()).problems.faults, (*partition, form.get("message"))
+    fault = next((each for each in faults if (each.topic, each.partition, each.message) == seen), None)
+    match fault and repair_of(fault):
+        case "give-up":
+            ranges = ", ".join(f"{first} to {end - 1}" for first, end in await admin.give_up_damaged(partition))
+            return f"Gave up the offsets {ranges} of {partition}." if ranges else "No offsets had to be given up."
+        case "elect":
+            leader = number_of(form, "leader") if form.get("leader") else None
+            if error := (await admin.elect_leaders([partition], unclean=True, leader=leader)).get(partition):
+                raise error
+            return f"A leader of {partition} was elected."
+        case "trim" if fault and fault.end_offset is not None:
+            await admin.delete_records({partition: fault.end_offset})
+            return f"{partition} now begins at offset {fault.end_offset}."
+    raise ValueError(f"the problem of {partition} has changed in the meantime. Please look at it again")
+
+
+ROUTES = [Route("/topics/{topic}/repair", change(_repair), methods=["POST"])]
