@@ -1,4 +1,4 @@
-"""The console in a real browser, with a cluster of its own. It needs Chromium, playwright and pillow.
+"""The console in a real browser, with a cluster of its own. It needs Chromium.
 
 With PICTURES=DIRECTORY, it also saves the pictures of the documentation there.
 """
@@ -12,16 +12,21 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
+from klamm.client.admin.security import ClientQuota
+from klamm.deploy.local import LocalCluster
+from klamm.deploy.machine.client_settings import settings_path
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
 from PIL import Image
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
@@ -50,7 +55,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StandingCluste
         with Producer(bootstrap_servers=cluster.layout.bootstrap_servers) as producer:
             for number in range(40):
                 customer = {"name": ("Ann", "Ben", "Eva")[number % 3], "country": ("DE", "FR")[number % 2]}
-                order = {"id": FIRST_ID + number, "customer": customer, "items": ["lamp"], "total": 20 + 3 * number}
+                order = {"id": FIRST_ID + number, "customer": customer, "total": 20 + 3 * number}
+                order["items"] = ["lamp", "desk", "chair", "shelf"][number % 4 :][:2]
                 producer.send("orders", json.dumps(order).encode(), key=b"order-%d" % number)
         with Consumer(
             "orders",
@@ -70,13 +76,21 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StandingCluste
 @pytest.fixture
 def address(cluster: StandingCluster) -> Iterator[str]:
     """Where the console is, with the token. Each test has its own, or it could find the events of earlier ones."""
-    folder = cluster.layout.folder.parent
-    with subprocess.Popen([KLAMM, "console", "--port", "0"], cwd=folder, stdout=subprocess.PIPE, text=True) as console:
-        assert console.stdout is not None
-        found = re.search(r"http://\S+", console.stdout.readline())
-        assert found is not None
-        yield found[0]
-        console.terminate()
+    with console(cluster.layout.folder.parent) as address:
+        yield address
+
+
+@contextmanager
+def console(folder: Path, *options: str, **variables: str) -> Iterator[str]:
+    command, environment = [KLAMM, "console", "--port", "0", *options], os.environ | variables
+    with subprocess.Popen(command, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout is not None
+            found = re.search(r"http://\S+", process.stdout.readline())
+            assert found is not None
+            yield found[0]
+        finally:
+            process.terminate()
 
 
 @pytest.fixture(scope="module")
@@ -102,16 +116,50 @@ def page(browser: Browser, address: str) -> Iterator[Page]:
     assert not errors
 
 
-def picture(page: Page, name: str) -> None:
+def picture(page: Page, name: str, *, is_whole: bool = False) -> None:
     if PICTURES:
-        taken = Image.open(io.BytesIO(page.screenshot(animations="disabled"))).convert("RGB")
+        taken = Image.open(io.BytesIO(page.screenshot(animations="disabled", full_page=is_whole))).convert("RGB")
         small = taken.quantize(128, Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE)
         small.save(Path(PICTURES) / f"console-{name}.png", optimize=True)
 
 
+def check_width(page: Page, name: str) -> None:
+    """The page must fit a phone. With SCREENS=DIRECTORY, all of it is saved in both widths, for a person to look at."""
+    for size in (NARROW, WIDE):
+        page.set_viewport_size(size)  # type: ignore[arg-type]
+        if folder := os.environ.get("SCREENS"):
+            page.screenshot(path=Path(folder) / f"{name}-{size['width']}.png", full_page=True)
+        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"], name
+        for dialog in page.get_by_role("dialog").all():
+            expect(dialog).to_be_in_viewport(ratio=0.99)
+
+
+def open_dialog(page: Page, button: str, within: Locator | None = None) -> Locator:
+    """Opens a confirmation, cancels it, and opens it again."""
+    opener, dialog = (within or page).get_by_role("button", name=button), page.get_by_role("dialog")
+    opener.click()
+    dialog.get_by_role("button", name="Cancel").click()
+    expect(dialog).to_have_count(0)
+    opener.click()
+    check_width(page, "dialog-" + re.sub(r"\W+", "-", dialog.get_attribute("aria-label") or ""))
+    return dialog
+
+
+def reject(settings: dict[str, Any], queue: str, reasons: dict[str, str]) -> None:
+    """Adds a dead letter for each recipient. The queue reads the topic of its own name."""
+    with Producer(**settings) as producer, ShareConsumer(queue, group_id=queue, **settings) as jobs:
+        for name, reason in reasons.items():
+            producer.send(queue, json.dumps({"to": f"{name}@example.org", "template": "welcome"}).encode()).get()
+            next(jobs).reject(reason)
+    with Admin(**settings) as admin:
+        wait_for(lambda: admin.list_share_group_offsets(queue)[TopicPartition(queue, 0)].lag == 0)
+
+
 def test_a_learner_kills_a_leader_and_goes_back_in_time(page: Page) -> None:
-    page.get_by_role("button", name="Start a producer").click()
+    page.get_by_role("link", name="Learn", exact=True).click()
+    page.get_by_role("button", name="Start the experiment").click()
     expect(page.get_by_text(re.compile(r"[1-9]\d* records acknowledged"))).to_be_visible()
+    expect(page.locator("#partitions")).not_to_contain_text("_schemas")
     leader = page.locator("#partitions tr", has_text="console-demo-0").locator("td", has_text="leads")
     number = 1 + leader.evaluate("cell => cell.cellIndex - 1")
     page.get_by_role("button", name=f"Kill Node {number}").click()
@@ -234,11 +282,38 @@ def test_messages_arrive_while_somebody_watches(page: Page, cluster: StandingClu
     expect(page.get_by_text("40 found in 40 records")).to_be_visible()
     page.get_by_role("button", name="Live").click()
     with Producer(bootstrap_servers=cluster.layout.bootstrap_servers) as producer:
-        cell = page.get_by_role("cell", name="<b>new</b>")
+        cell = page.locator(".record .value", has_text="<b>new</b>")
         while not cell.count():  # the browser may need a moment until it listens
             producer.send("orders", b"<b>new</b>").get()
             page.wait_for_timeout(50)
     page.get_by_role("button", name="Live: on").click()
+    page.set_viewport_size(NARROW)  # type: ignore[arg-type]
+    check_one_line(page.locator(".record").first)
+
+
+def check_one_line(record: Locator) -> None:
+    """A closed record is one line, and the beginning of its value is on the screen. A click opens it."""
+    record.scroll_into_view_if_needed()
+    line, value, window = record.bounding_box(), record.locator(".value").bounding_box(), record.page.viewport_size
+    assert line and value and window
+    assert line["height"] < 40 and value["width"] > 150 and value["x"] + value["width"] <= window["width"]
+    expect(record.get_by_text("Written")).to_be_hidden()
+    record.locator(".value").click()
+    expect(record.get_by_text("Written")).to_be_visible()
+
+
+def test_records_have_one_line_each(page: Page) -> None:
+    page.goto(page.url.rstrip("/") + "/topics/orders/messages?start=oldest")
+    records = page.locator(".record")
+    expect(records.nth(14)).to_be_in_viewport(ratio=0.99)
+    records.nth(2).locator("summary").focus()
+    page.keyboard.press("Enter")
+    expect(records.nth(2).get_by_text('"country"', exact=True)).to_be_visible()
+    picture(page, "messages")
+    check_one_line(records.first)
+    page.set_viewport_size(NARROW)  # type: ignore[arg-type]
+    check_one_line(records.nth(1))
+    check_width(page, "opened")
 
 
 def test_json_is_indented_folded_and_filtered(page: Page) -> None:
@@ -246,15 +321,15 @@ def test_json_is_indented_folded_and_filtered(page: Page) -> None:
     page.get_by_label("With the fields").fill("customer.country = DE and total > 120")
     page.get_by_role("button", name="Search").click()
     expect(page.locator("#found")).to_contain_text("3 found in")
+    page.get_by_role("button", name="Open all").click()
     record = page.locator(".json").first
     name, country = record.get_by_text('"customer"', exact=True), record.get_by_text('"country"', exact=True)
     expect(record.get_by_text(str(FIRST_ID + 38), exact=True)).to_be_visible()
     outer, inner = name.bounding_box(), country.bounding_box()
     assert outer and inner and inner["x"] > outer["x"] and inner["y"] > outer["y"]
-    picture(page, "messages")
     name.click()
     expect(country).to_be_hidden()
-    page.get_by_role("button", name="Fold all").click()
+    page.get_by_role("button", name="Close all").click()
     expect(name).to_be_hidden()
 
 
@@ -280,6 +355,7 @@ def test_a_record_leads_to_its_schema_and_a_new_version_is_tried(page: Page, clu
     page.goto(f"{home}/topics/cards/messages")
     page.get_by_role("button", name="Live").click()
     with Producer(bootstrap_servers=cluster.layout.bootstrap_servers) as producer:
+        page.get_by_role("button", name="Open all").click()
         link = page.get_by_role("link", name="schema 2")
         while not link.count():  # the browser may need a moment until it listens
             producer.send("cards", b"\0\0\0\0\2" + b"\x0e\0\0").get()
@@ -289,11 +365,11 @@ def test_a_record_leads_to_its_schema_and_a_new_version_is_tried(page: Page, clu
     picture(page, "schemas")
     page.get_by_text("Try a new version").click()
     page.locator("textarea[name=schema]").fill(second.replace('"id"', '"number"'))
-    page.set_viewport_size(NARROW)  # type: ignore[arg-type]
     page.get_by_text("Change the level").click()
-    assert page.evaluate("document.documentElement.scrollWidth") <= NARROW["width"]
+    check_width(page, "subject")
     page.get_by_role("button", name="Check").click()
     expect(page.get_by_text("The schema is not compatible at the level BACKWARD.")).to_be_visible()
+    check_width(page, "trial")
 
 
 def test_topics_show_how_fast_they_grow(page: Page) -> None:
@@ -302,6 +378,7 @@ def test_topics_show_how_fast_they_grow(page: Page) -> None:
     page.get_by_role("link", name="Topics").click()
     expect(page.locator("[data-topic=console-demo] .rate")).to_have_text(re.compile(r"^[1-9]"))
     expect(page.locator("[data-topic=orders] .rate")).to_have_text("0")
+    expect(page.get_by_role("link", name="_schemas")).to_have_count(0)
     picture(page, "topics")
     page.get_by_role("link", name="orders", exact=True).click()
     expect(page.locator(".rate")).to_have_text("0")
@@ -324,36 +401,144 @@ def test_an_operator_aborts_a_transaction(page: Page, cluster: StandingCluster) 
         expect(page.get_by_role("cell", name="checkout")).to_be_visible()
         picture(page, "clients")
         page.get_by_role("link", name="Transactions").click()
-        page.get_by_text("Abort", exact=True).click()
         picture(page, "transactions")
-        page.get_by_role("button", name="Abort the transaction").click()
+        check_width(page, "open-transaction")
+        open_dialog(page, "Abort…").get_by_role("button", name="Abort the transaction").click()
         expect(page.get_by_text("Its producer was stopped")).to_be_visible()
 
 
 def test_a_queue_shows_its_jobs_and_dead_letters(page: Page, cluster: StandingCluster) -> None:
     servers = cluster.layout.bootstrap_servers
     with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
-        admin.create_topics([NewTopic("mails", 1, 3)])
-        admin.ensure_queue("mailers", topics=["mails"], delays=False, backoff_ms=300_000)
-        for name in ("ann", "ben", "eva"):
+        admin.ensure_queue("mails", partitions=1, delays=False, backoff_ms=300_000)
+        reasons = {"tom": "550 no such mailbox", "ida": "TimeoutError: smtp.example.org", "max": "552 mailbox is full"}
+        reject({"bootstrap_servers": servers}, "mails", reasons)
+        for name in ("ann", "ben"):
             producer.send("mails", json.dumps({"to": f"{name}@example.org"}).encode()).get()
         with ShareConsumer(
-            "mails", bootstrap_servers=servers, group_id="mailers", client_id="mailer", concurrency=3
+            "mails", bootstrap_servers=servers, group_id="mails", client_id="mailer", concurrency=3
         ) as queue:
-            bad, failed, held = next(queue), next(queue), next(queue)
-            bad.reject("<b>no such mailbox</b>")
+            failed, held = next(queue), next(queue)
             failed.release()
-            wait_for(lambda: admin.list_share_group_offsets("mailers")[TopicPartition("mails", 0)][2:6] == (2, 0, 1, 1))
+            wait_for(lambda: admin.list_share_group_offsets("mails")[TopicPartition("mails", 0)][2:6] == (2, 0, 1, 1))
             page.get_by_role("link", name="Queues").click()
-            page.get_by_role("link", name="mailers").click()
+            page.get_by_role("link", name="mails").click()
             expect(page.locator("#backlog")).to_contain_text("0 waiting, 1 in work, 1 paused")
-            expect(page.locator("#dead-letters")).to_contain_text("<b>no such mailbox</b>")
+            expect(page.locator("#dead-letters")).to_contain_text("550 no such mailbox")
             expect(page.locator("#members")).to_contain_text("mailer")
-            picture(page, "queue")
+            picture(page, "queue", is_whole=True)
             page.set_viewport_size(NARROW)  # type: ignore[arg-type]
-            assert page.evaluate("document.documentElement.scrollWidth") <= NARROW["width"]
+            check_one_line(page.locator(".record").first)
+            check_width(page, "queue")
             held.accept()
-        admin.delete_topics(["mails", "dlq.mailers"])
+        admin.delete_topics(["mails", "dlq.mails"])
+
+
+def test_dead_letters_are_retried_and_discarded_as_confirmed(page: Page, cluster: StandingCluster) -> None:
+    settings: dict[str, Any] = {"bootstrap_servers": cluster.layout.bootstrap_servers}
+    page.get_by_role("link", name="Queues").click()
+    dialog = open_dialog(page, "Create a queue…")
+    dialog.get_by_label("Name of the queue").fill("invites")
+    dialog.get_by_role("button", name="Create the queue").click()
+    expect(page.locator("#notice")).to_contain_text("ready for workers")
+    reject(settings, "invites", {"ann": "<b>first</b>", "ben": "second", "eva": "third"})
+    page.get_by_role("link", name="invites").click()
+    for action in ("Retry", "Discard"):
+        page.get_by_role("link", name=action).click()
+        expect(page.get_by_role("heading", name=f"{action} 3 dead letters?")).to_be_visible()
+        expect(page.locator(".record").first).to_contain_text("<b>first</b>")
+        check_width(page, action)
+        page.get_by_role("link", name="Cancel").click()
+
+    page.get_by_role("link", name="Retry").click()
+    page.get_by_label("Only the first").fill("1")
+    page.get_by_role("button", name="Select").click()
+    page.get_by_role("button", name="Retry 1 dead letter").click()
+    expect(page.locator("#notice")).to_contain_text("Sent 1 job back")
+    expect(page.locator(".record", has_text="retried")).to_contain_text("<b>first</b>")
+    with ShareConsumer("invites", group_id="invites", **settings) as jobs:
+        job = next(jobs)
+        assert b"ann@" in (job.value or b"")
+        job.accept()
+
+    page.get_by_role("link", name="Discard").click()
+    discard = page.get_by_role("button", name="Discard 2 dead letters")
+    expect(discard).to_be_visible()
+    reject(settings, "invites", {"tom": "late"})
+    discard.click()
+    expect(page.locator("#notice")).to_contain_text("discarded")
+    expect(page.locator(".record")).to_have_text([re.compile("late")])
+    with Admin(**settings) as admin:
+        admin.delete_share_groups(["invites"])
+        admin.delete_consumer_groups(["klamm-sent-back.invites"])
+        admin.delete_topics([name for name in admin.list_topics() if "invites" in name])
+
+
+def test_buttons_have_the_rights_of_the_visitor(browser: Browser, tmp_path: Path) -> None:
+    """The console itself is started with the login of the administrator."""
+    with LocalCluster(brokers=1, controllers=1, secure=True) as cluster:
+        settings = cluster.client_settings("klamm", "admin")
+        with Admin(**settings) as admin:
+            admin.ensure_queue("mails", partitions=1, delays=False)
+            admin.ensure_queue("reports", partitions=1, delays=False, dead_letter_topic="")
+            admin.alter_client_quotas([ClientQuota({"user": "app"}, {"consumer_byte_rate": 5e7})])
+        reject(settings, "mails", {"ann": "no such mailbox"})
+        cluster.add_user("billing")
+        cluster.allow("billing", "write", topic="invoices")
+        cluster.allow("app", "read", "describe_configs", topic="*")
+        cluster.allow("app", "describe", "describe_configs", group="*")
+        cluster.allow("app", "describe", "describe_configs")
+        login = str(settings_path(cluster.data_folder, "klamm", "admin"))
+        options = ("--login", "--bootstrap-servers", cluster.bootstrap_servers)
+        with console(tmp_path, *options, KLAMM_CLIENT_CONFIG=login) as address:
+            for user in ("app", "admin"):
+                with browser.new_context(viewport=WIDE) as context:  # type: ignore[arg-type]
+                    page = context.new_page()
+                    page.goto(address)
+                    check_width(page, "login")
+                    page.get_by_label("User").fill(user)
+                    page.get_by_label("Password").fill(cluster.client_settings("klamm", user)["sasl_plain_password"])
+                    page.get_by_role("button", name="Log in").click()
+                    press_every_button(page, is_allowed=user == "admin")
+
+
+def press_every_button(page: Page, *, is_allowed: bool) -> None:
+    def confirm(within: Locator | Page, button: str, success: str) -> None:
+        within.get_by_role("button", name=button).click()
+        expect(page.locator("#notice")).to_contain_text(success if is_allowed else "you lack a right")
+
+    def open_queue(name: str) -> None:
+        page.get_by_label("Sections").get_by_role("link", name="Queues").click()
+        page.get_by_role("link", name=name, exact=True).click()
+
+    open_queue("reports")
+    confirm(open_dialog(page, "Add a dead-letter topic…"), "Add the topic", "now go to dlq.reports")
+    open_queue("mails")
+    page.get_by_role("link", name="Retry").click()
+    confirm(page, "Retry 1 dead letter", "Sent 1 job back")
+    if not is_allowed:
+        page.get_by_role("link", name="Discard").click()
+        confirm(page, "Discard 1 dead letter", "")
+        check_width(page, "denied")
+    page.get_by_label("Sections").get_by_role("link", name="Queues").click()
+    dialog = open_dialog(page, "Create a queue…")
+    dialog.get_by_label("Name of the queue").fill("exports")
+    confirm(dialog, "Create the queue", "ready for workers")
+
+    page.get_by_role("link", name="Access").click()
+    picture(page, "access", is_whole=True)
+    check_width(page, "rules")
+    dialog = open_dialog(page, "Set a quota…")
+    dialog.get_by_label("User").fill("billing")
+    dialog.get_by_role("combobox").select_option("producer_byte_rate")
+    dialog.get_by_label("Limit").fill("10MB")
+    confirm(dialog, "Set the quota", "10 MB/s for user billing")
+    for text, button, success in (
+        ("user app", "Remove the quota", "Removed consumer_byte_rate of user app"),
+        ("User:billing", "Remove the rule", "Removed: "),
+        (re.compile(r"^billing\s*SCRAM-SHA-512"), "Remove the password", "billing can no longer log in"),
+    ):
+        confirm(open_dialog(page, "Remove…", page.locator("tr", has_text=text).first), button, success)
 
 
 def test_everything_can_be_reached_by_keyboard(page: Page) -> None:
@@ -366,31 +551,38 @@ def test_everything_can_be_reached_by_keyboard(page: Page) -> None:
     expect(page.get_by_role("heading", name="Topics")).to_be_visible()
 
 
-@pytest.mark.parametrize(
-    ("name", "path"),
-    [
-        ("live", "/"),
-        ("topics", "/topics"),
-        ("topic", "/topics/orders"),
-        ("charts", "/charts"),
-        ("messages", "/topics/orders/messages"),
-        ("schemas", "/schemas"),
-        ("group", "/groups/billing?to=start&at="),
-        ("queues", "/queues"),
-        ("transactions", "/transactions"),
-        ("clients", "/clients"),
-        ("brokers", "/brokers"),
-        ("broker", "/brokers/1"),
-        ("access", "/access"),
-        ("learn", "/learn"),
-    ],
-)
-def test_pages_fit_into_narrow_windows_and_dark_ones(page: Page, name: str, path: str) -> None:
-    page.goto(page.url.rstrip("/") + path)
-    if name in ("group", "brokers", "access"):
-        picture(page, name)
-    page.set_viewport_size(NARROW)  # type: ignore[arg-type]
-    assert page.evaluate("document.documentElement.scrollWidth") <= NARROW["width"]
+PAGES = {
+    "live": "/",
+    "charts": "/charts",
+    "topics": "/topics",
+    "topic": "/topics/orders",
+    "messages": "/topics/orders/messages",
+    "verify": "/topics/orders/verify",
+    "schemas": "/schemas",
+    "groups": "/groups",
+    "group": "/groups/billing?to=start&at=",
+    "configured": "/settings",
+    "settings": "/settings/group?of=billing",
+    "queues": "/queues",
+    "transactions": "/transactions",
+    "clients": "/clients",
+    "brokers": "/brokers",
+    "broker": "/brokers/1",
+    "loggers": "/settings/loggers?of=1",
+    "access": "/access",
+    "learn": "/learn",
+}
+
+
+def test_pages_fit_into_narrow_windows_and_dark_ones(page: Page) -> None:
+    home = page.url.rstrip("/")
+    for name, path in PAGES.items():
+        page.goto(home + path)
+        if name == "live":
+            expect(page.locator("#partitions")).to_contain_text("orders")
+        if name in ("group", "brokers"):
+            picture(page, name)
+        check_width(page, name)
     page.emulate_media(color_scheme="dark")
     ink, paper = (page.evaluate(f"getComputedStyle(document.body).{name}") for name in ("color", "backgroundColor"))
     assert brightness(ink) > 200 > 50 > brightness(paper)

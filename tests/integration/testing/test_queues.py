@@ -13,8 +13,10 @@ import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import confluent_kafka
 import grpc
@@ -27,6 +29,7 @@ from klamm.client import Admin, Job, KafkaError, Producer, ShareConsumer
 from klamm.client.operations.archive import backup
 from klamm.client.operations.archive.backup import back_up
 from klamm.client.operations.archive.restore import restore
+from klamm.client.operations.dead_letters import DeadLetters
 from klamm.console.records.contents import Contents
 from klamm.console.records.masks import Mask
 from klamm.console.records.settings import ConsoleSettings
@@ -148,6 +151,38 @@ def test_an_operator_sets_up_a_queue_and_sends_its_dead_letters_back(klamm: Kit)
     assert re.search(r"mails +0 +\d+ +0\b", reset) and "Deleted queue mailers" in deleted
     assert metric(klamm, "klamm_share_group_lag") == []
     assert "'nope' does not exist" in command(klamm, "klamm queues send-back nope", 1)
+
+
+def test_only_the_dead_letters_that_were_selected_are_sent_back_or_discarded(klamm: Kit) -> None:
+    def reject(group: str, value: str) -> None:
+        klamm.topic(group).seed([value])
+        with ShareConsumer(group, group_id=group, consumer_timeout_ms=30_000) as consumer:
+            while (job := next(consumer)).value != value.encode():
+                job.accept()
+            job.reject()
+        klamm.queue(group).wait_drained()
+
+    settings = {"bootstrap_servers": klamm.grpc_bootstrap_servers}
+    with Admin(**settings) as admin:
+        for name in ("mails", "bills"):
+            admin.ensure_queue(name, partitions=1, delays=False, dead_letter_topic="dlq.shared")
+        letters = DeadLetters(admin, settings, "mails")
+        reject("mails", "first")
+        seen = letters.send_back(execute=False).letters
+        reject("mails", "second")
+        assert [letters.send_back(execute=True, only=seen).jobs for _ in range(2)] == [1, 0]
+
+        reject("bills", "of another queue")
+        seen = letters.plan_discard()
+        assert [each.value for each in seen.examples] == [b"second"]
+        reject("mails", "third")
+        with pytest.raises(KafkaError, match="would delete them too"):
+            letters.plan_discard()
+        assert letters.plan_discard(limit=1) == seen
+        with pytest.raises(KafkaError, match="was replaced"):
+            letters.discard(replace(seen, topic_id=uuid4()))
+        letters.discard(seen)
+    assert [each.text for each in klamm.topic("dlq.shared").records()] == ["of another queue", "third"]
 
 
 def test_a_dead_letter_waits_for_its_topic_and_the_status_says_why(klamm: Kit) -> None:

@@ -48,7 +48,7 @@ def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.
     ("response", "shown"),
     [
         ([ClientQuota({"client-id": "<b>"}, {"producer_byte_rate": 1e7})], "client id &lt;b&gt;</td>"),
-        ([], "klamm quotas set"),
+        ([], "Set a quota"),
         (error_for(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "no"), "the right DescribeConfigs"),
     ],
 )

@@ -1,0 +1,110 @@
+"""A button changes only what its confirmation showed, and only for a form of the visit."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import httpx
+import pytest
+from harness.console_browser import browser
+from klamm.client.admin.security import ClientQuota
+from klamm.client.structs import Problem, ProblemList
+from klamm.console.pages.repairs import repair_of
+from klamm.console.visitors import Visit, Visitors
+from klamm.controller.elections.leaderless import Reason, Wait
+from klamm.controller.elections.wording import why_it_waits
+from klamm.proto.errors import GroupAuthorizationFailedError
+
+DAMAGED = Problem("unrepairable", "Accept the loss with `klamm partitions give-up-damaged orders 0`.", "orders", 0)
+LEADERLESS = Problem("election_waits", why_it_waits("orders", 0, Wait(Reason.NO_RECORDS, ()), {}), "orders", 0)
+NO_OBJECT = Problem("bucket_damaged", "Give them up with klamm topics trim.", "orders", 0, end_offset=7)
+
+
+@pytest.fixture
+def admin(monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
+    admin = AsyncMock()
+    monkeypatch.setattr(Visit, "admin", lambda _: admin)
+    return admin
+
+
+def ask(request: Callable[[httpx.AsyncClient, str], Awaitable[httpx.Response]]) -> httpx.Response:
+    async def main() -> httpx.Response:
+        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
+        async with browser(visitors, follow_redirects=False) as client:
+            await client.get(f"/?token={visitors.token}")
+            (visit,) = visitors._visits.values()
+            response = await request(client, visit.form_token)
+        await visitors.close()
+        return response
+
+    return asyncio.run(main())
+
+
+def post(address: str, **fields: str) -> httpx.Response:
+    headers = {"Accept": "application/json"}
+    return ask(lambda client, token: client.post(address, data={"token": token, **fields}, headers=headers))
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "/dead-letters/retry/mails",
+        "/dead-letters/discard/mails",
+        "/queues",
+        "/queues/dead-letter-topic",
+        "/access/quotas",
+        "/access/quotas/remove",
+        "/topics/orders/repair",
+    ],
+)
+@pytest.mark.usefixtures("admin")
+def test_a_form_of_another_site_is_refused(address: str) -> None:
+    assert post(address, token="guessed").status_code == 403
+
+
+@pytest.mark.parametrize(
+    ("fault", "method"), [(DAMAGED, "give_up_damaged"), (LEADERLESS, "elect_leaders"), (NO_OBJECT, "delete_records")]
+)
+def test_a_repair_needs_the_name_of_the_topic_and_the_same_fault(admin: AsyncMock, fault: Problem, method: str) -> None:
+    admin.describe_cluster.return_value = SimpleNamespace(problems=ProblemList((fault,)))
+    admin.give_up_damaged.return_value, admin.elect_leaders.return_value = [(3, 7)], {}
+    form = {"partition": "0", "message": fault.message, "confirmation": "orders"}
+    for mistake in ({"confirmation": ""}, {"partition": "1"}, {"message": "an earlier " + fault.message}):
+        assert post("/topics/orders/repair", **form | mistake).json()["is_error"]
+    assert not post("/topics/orders/repair", **form).json()["is_error"]
+    getattr(admin, method).assert_awaited_once()
+
+
+def test_a_fault_that_will_pass_has_no_button() -> None:
+    assert repair_of(Problem("election_waits", why_it_waits("orders", 0, Wait(Reason.GRACE, (2,)), {}))) is None
+
+
+def test_a_quota_that_has_changed_is_not_removed(admin: AsyncMock) -> None:
+    admin.describe_client_quotas.return_value = [ClientQuota({"user": None}, {"request_percentage": 50.0})]
+    for seen in (20, 50):
+        post("/access/quotas/remove", key="request_percentage", quota=f'[{{"user": null}}, {seen}]')
+    admin.alter_client_quotas.assert_awaited_once_with([ClientQuota({"user": None}, {"request_percentage": None})])
+
+
+def test_a_quota_is_set_for_what_is_named(admin: AsyncMock) -> None:
+    form = {"key": "producer_byte_rate", "limit": "1MB"}
+    assert post("/access/quotas", **form).json()["is_error"]
+    post("/access/quotas", **form, **{"user": "User:shop", "client-id": "<default>"})
+    quota = ClientQuota({"user": "shop", "client-id": None}, {"producer_byte_rate": 1e6})
+    admin.alter_client_quotas.assert_awaited_once_with([quota])
+
+
+def test_creating_a_queue_leaves_an_existing_one_alone_and_reports_a_refusal(admin: AsyncMock) -> None:
+    admin.list_share_groups.return_value = [SimpleNamespace(group_id="mails")]
+    admin.describe_configs.side_effect = GroupAuthorizationFailedError()
+    assert "exists already" in post("/queues", name="mails").json()["text"]
+    assert "you lack a right" in post("/queues", name="bills").json()["text"]
+    admin.ensure_queue.assert_not_awaited()
+
+
+@pytest.mark.parametrize(("name", "is_found"), [("security/access", True), ("internals/rules", True), ("index", False)])
+def test_only_the_linked_pages_of_the_documentation_are_served(name: str, is_found: bool) -> None:
+    assert (ask(lambda client, _: client.get(f"/docs/{name}")).status_code < 400) == is_found
