@@ -20,6 +20,7 @@ import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
 from harness.waiting import wait_for
+from klamm.cli.demo.faults import flip_bit
 from klamm.client import Admin, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition
 from klamm.client.admin.security import ClientQuota
 from klamm.deploy.local import LocalCluster
@@ -472,6 +473,28 @@ def test_dead_letters_are_retried_and_discarded_as_confirmed(page: Page, cluster
         admin.delete_share_groups(["invites"])
         admin.delete_consumer_groups(["klamm-sent-back.invites"])
         admin.delete_topics([name for name in admin.list_topics() if "invites" in name])
+
+
+def test_records_that_cannot_be_repaired_are_given_up(browser: Browser, tmp_path: Path) -> None:
+    with LocalCluster(brokers=1, controllers=1) as cluster, browser.new_context() as context:
+        with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+            for _ in range(3):
+                producer.send("ledger", b"record", partition=0).get()
+        flip_bit(cluster.layout.node(1).data_folder / "ledger-0")
+        with console(tmp_path, "--bootstrap-servers", cluster.bootstrap_servers) as address:
+            page = context.new_page()
+            page.goto(address)
+            home = page.url.rstrip("/")
+            page.goto(f"{home}/topics/ledger/verify")
+            page.get_by_role("button", name="Compare now").click()
+            expect(page.get_by_text("Not verified")).to_be_visible()
+            page.goto(home)
+            expect(page.locator("#reported")).to_contain_text("give-up-damaged")
+            page.goto(f"{home}/topics/ledger")
+            dialog = open_dialog(page, "Give up damaged records of partition 0…")
+            dialog.get_by_label("Type the name").fill("ledger")
+            dialog.get_by_role("button", name="Give up").click()
+            expect(page.locator("#notice")).to_contain_text("Gave up the offsets 1 to 1")
 
 
 def test_buttons_have_the_rights_of_the_visitor(browser: Browser, tmp_path: Path) -> None:
