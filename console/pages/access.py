@@ -11,7 +11,6 @@ from starlette.routing import Route
 
 from ...client.admin.security import ClientQuota
 from ...client.operations.quotas import entity_text, limit_text, matching_quotas, parse_limit
-from ...cluster.security.quotas import CLIENT_ID, CLIENT_QUOTAS, CONNECTION_CREATION_RATE, IP, USER
 from ...proto.access_control import (
     ANYTHING,
     CLUSTER_NAME,
@@ -47,7 +46,6 @@ async def page(request: Request) -> Response:
         has_authorizer=has_authorizer,
         users=await admin.describe_user_scram_credentials(),
         quotas=None if quotas is None else rows_of(request, limits, "quotas"),
-        quota_keys=[*sorted(CLIENT_QUOTAS), CONNECTION_CREATION_RATE],
         entity_text=entity_text,
         limit_text=limit_text,
         resource_types=list(SUPPORTED_OPERATIONS),
@@ -98,8 +96,8 @@ async def _delete_user(request: Request, form: FormData) -> str:
 
 
 async def _set_quota(request: Request, form: FormData) -> str:
-    names = {kind: str(form.get(kind, "")).strip() for kind in (USER, CLIENT_ID, IP)}
-    names[USER] = names[USER].removeprefix("User:")  # as in rules; here it would match nobody
+    names = {kind: str(form.get(kind, "")).strip() for kind in ("user", "client-id", "ip")}
+    names["user"] = names["user"].removeprefix("User:")  # as in rules; here it would match nobody
     entity = {kind: None if name == "<default>" else name for kind, name in names.items() if name}
     if not entity:
         raise ValueError("name a user, a client id or an address")
