@@ -92,7 +92,7 @@ class History:
         self.rates, total = {}, Rates()
         if sample.topics is not None:
             self.rates = {name: _rates(topic, last, sample) for name, topic in sample.topics.items()}
-            self.internal = {name for name, topic in sample.topics.items() if topic.is_internal or topic.delays_for}
+            self.internal = {name for name, topic in sample.topics.items() if topic.is_system or topic.delays_for}
             ordinary = {name: topic for name, topic in sample.topics.items() if name not in self.internal}
             if sample.traffic and last.traffic:  # a topic without any leader adds nothing, and hides nothing
                 total = _sum(self.rates[name] for name, topic in ordinary.items() if _leaders(topic))
