@@ -119,6 +119,8 @@ def page(browser: Browser, address: str) -> Iterator[Page]:
 
 def picture(page: Page, name: str, *, is_whole: bool = False) -> None:
     if PICTURES:
+        if page.locator("[data-chart]").count():
+            page.wait_for_timeout(16_000)  # so that the charts have a few measurements to draw
         taken = Image.open(io.BytesIO(page.screenshot(animations="disabled", full_page=is_whole))).convert("RGB")
         small = taken.quantize(128, Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE)
         small.save(Path(PICTURES) / f"console-{name}.png", optimize=True)
