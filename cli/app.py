@@ -27,6 +27,7 @@ COMMANDS: Final = (
     LazyCommand("up", "up:up", "Start a cluster in the background."),
     LazyCommand("down", "up:down", "Stop the cluster."),
     LazyCommand("status", "status:status", "Show the state of controllers, brokers and topics."),
+    LazyCommand("logs", "logs:logs", "Show the logs of the nodes on this machine."),
     LazyCommand("verify", "verify:verify", "Check all records, and compare the replicas."),
     LazyCommand("doctor", "doctor:doctor", "Show the mistakes of clients that the brokers have noticed."),
     LazyCommand("console", "console:console", "Show the cluster live in a browser."),
@@ -65,7 +66,7 @@ COMMANDS: Final = (
     LazyCommand("fault", "fault:commands", "Inject faults into requests in a test cluster."),
     LazyCommand("time", "moved_time:commands", "Move the time of a test cluster."),
     LazyCommand("node", "node:commands", "Format and run a node on a server, and print sample files."),
-    LazyCommand("certs", "certs:commands", "Create certificates for nodes and clients."),
+    LazyCommand("certs", "certs:commands", "Create certificates for nodes, servers and clients."),
     LazyCommand("demo", "demo.command:commands", "Run a demo, which starts its own cluster."),
 )
 """In the order of `klamm --help`: commands first, and then groups of commands."""

@@ -1,7 +1,8 @@
-"""What all groups of commands have in common: they load a command when it is called, and accept Kafka's options.
+"""What all groups of commands have in common: they load a command when it is called, and accept other spellings.
 
     klamm topics --create --topic orders      is    klamm topics create orders
     klamm groups --describe --group billing   is    klamm groups describe billing
+    klamm topic ls -o json --brokers a:9192   is    klamm topics list --json --bootstrap-servers a:9192
 
 For an unknown command, they suggest the likely one from any group, but never one that could delete more.
 """
@@ -12,6 +13,7 @@ from collections.abc import Iterator
 from difflib import SequenceMatcher, get_close_matches
 from functools import partial
 from importlib import import_module
+from itertools import islice
 from typing import Any, Final
 
 import typer
@@ -41,7 +43,6 @@ _SAME_WORDS: Final = {
     "add": "create",
     "deleterecords": "trim",
     "info": "describe",
-    "ls": "list",
     "new": "create",
     "remove": "delete",
     "rm": "delete",
@@ -52,12 +53,15 @@ _SAME_WORDS: Final = {
     "truncate": "trim",
     "update": "alter",
 }
+_SHORT_NAMES: Final = {"ls": "list"}
 _DELETING: Final = ("abort", "clean", "delete", "drop", "give-up", "remove", "reset", "trim", "unregister")
 """The prefixes of the names of commands that cannot be undone."""
 _TYPO_RATIO: Final = 0.8
 """Words that are more similar than this count as a typo. "clear" and "clean" do not."""
 _OPTIONS_FOR_ARGUMENTS: Final = {
     "--add-config": ("settings",),
+    "--config": ("settings",),
+    "-c": ("settings",),
     "--topic": ("topic", "topics", "name", "names"),
     "--group": ("group", "groups"),
 }
@@ -103,6 +107,8 @@ class Commands(TyperGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Accepts `--create` for the command `create`, as Kafka's tools have it, and --profile before the command."""
+        if ctx.parent is None and args[:1] == ["version"]:
+            args = ["--version", *args[1:]]
         if args and args[0].partition("=")[0] == "--profile" and "--" not in args:
             count = 1 if "=" in args[0] else 2
             args = [*args[count:], *args[:count]]
@@ -124,23 +130,58 @@ class Commands(TyperGroup):
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Finds the command, or names the one that was meant."""
-        if len(args) > 1 and args[1] in getattr(self.load(args[0].removesuffix("s")), "commands", ()):
-            args = [args[0].removesuffix("s"), *args[1:]]  # `klamm brokers` is a list, `klamm broker` has the commands
-        command = self.load(args[0])
+        name = self._full_name(args)
+        command = self.load(name)
         if command is not None:
             convert_on_demand(command, ctx)
-            rest = _take_profile(ctx, command, args[1:])
+            rest = _take_profile(ctx, command, list(_respelled(ctx, command, args[1:])))
             if _takes_cluster(command) and (options := _cluster_options(ctx, rest)):
                 root = ctx.find_root()
                 root.with_resource(naming_cluster(options, partial(_count_command_words, root.command)))
-            return super().resolve_command(ctx, [args[0], *_as_arguments(command, _with_values(command, rest))])
+            return super().resolve_command(ctx, [name, *_as_arguments(command, _with_values(command, rest))])
         if not ctx.resilient_parsing and not args[0].startswith("-"):
             root = ctx.find_root()
             here = ctx.command_path[len(root.command_path) :].split()
-            found = _meant(args[0], here, [" ".join(path) for path in _paths(root.command)])
+            found = _meant(name, here, [" ".join(path) for path in _paths(root.command)])
             hint = f" Did you mean {' or '.join(f'`{root.command_path} {path}`' for path in found)}?" if found else ""
             ctx.fail(f"No such command {args[0]!r}.{hint}")
         return super().resolve_command(ctx, args)
+
+    def _full_name(self, args: list[str]) -> str:
+        """Returns the name of the command that the first word stands for. A group can be singular or plural."""
+        word, following = (_SHORT_NAMES.get(each, each) for each in [*args, ""][:2])
+        other = word.removesuffix("s") if word.endswith("s") else f"{word}s"
+        group = self.load(other)
+        # Both may exist: `klamm brokers` is a list, and `klamm broker` has the commands.
+        is_meant = isinstance(group, Commands) and (word not in self.commands or following in group.commands)
+        return other if is_meant else word
+
+
+def _respelled(ctx: Any, command: Any, args: list[str]) -> Iterator[str]:
+    """Turns `-o json` into --json, and `--brokers HOST:PORT` into --bootstrap-servers.
+
+    Some commands have their own -o, --output, --format or --brokers. Those have no use for such values.
+    """
+    options = {name: each for each in command.params if each.param_type_name == "option" for name in each.opts}
+    prints_json = any(each.name == "as_json" for each in command.params)
+    words = iter(args)
+    for word in words:
+        name, has_value, value = ("-o=json" if word == "-ojson" else word).partition("=")
+        is_format = prints_json and name in ("-o", "--output", "--format")
+        is_servers = name == "--brokers" and "--bootstrap-servers" in options
+        takes_value = is_format or is_servers or (name in options and not options[name].is_flag)
+        rest = list(islice(words, 1)) if takes_value and not has_value else []
+        value = rest[0] if rest else value
+        if word == "--":
+            yield from (word, *words)
+        elif is_format and value == "json":
+            yield "--json"
+        elif is_format and name not in options and not ctx.resilient_parsing:
+            ctx.fail(f"Option {name!r} takes only the value json.")
+        elif is_servers and (name not in options or ":" in value):
+            yield from ("--bootstrap-servers", value) if has_value or rest else ("--bootstrap-servers",)
+        else:
+            yield from (word, *rest)
 
 
 def _takes_cluster(command: Any) -> bool:

@@ -191,7 +191,8 @@ def down(folder: Folder = FOLDER) -> None:
         say(f"klamm: killed, because they did not stop in time: {', '.join(killed)}", sys.stderr)
     for spec in not_closed:
         if spec.process not in killed:
-            say(f"klamm: {spec.name} did not close its logs cleanly; see {spec.log_path}", sys.stderr)
+            logs = f"klamm logs {spec.name}{option_for(folder)}"
+            say(f"klamm: {spec.name} did not close its logs cleanly; see `{logs}`", sys.stderr)
     if killed or not_closed:
         raise typer.Exit(1)
     print("The cluster is not running." if was_down else "The cluster has stopped. Its data is kept.")
@@ -272,7 +273,7 @@ def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
         print_logins(layout, option_for(folder))
     if layout.is_testing:
         print("It is a test cluster: see `klamm fault`, `klamm requests` and `klamm time`.")
-    say(f"Data and logs are in {shown_path(layout.folder)}.")
+    say(f"The data is in {shown_path(layout.folder)}. Read the logs with: klamm logs{option_for(folder)}")
 
 
 def _report_running_cluster(layout: ClusterLayout, states: Mapping[str, ProcessState], folder: Path) -> None:

@@ -68,7 +68,7 @@ def _servers_option(callback: Callable[..., str | None] | None = None) -> Any:
 BootstrapServers = Annotated[str | None, _servers_option(_chosen)]
 Servers = Annotated[str | None, _servers_option()]
 """The same option for commands that can also work without a connection."""
-Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
+Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text. The same as -o json.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask on a terminal.")]
 
 _REQUEST_TIMEOUT_MS = 10_000

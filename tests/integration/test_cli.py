@@ -89,7 +89,7 @@ def test_up_status_down_up_clean(shell: Shell) -> None:
         assert next(iter(consumer)).value == b"record"
     shell.run("down")
     shell.run("clean", code=1, answer="n\n")
-    assert (shell.folder / ".klamm" / "broker-1" / "log.txt").exists()
+    assert " node=broker-1 " in shell.run("logs", "broker-1")
     shell.run("clean", answer="y\n")
     assert not (shell.folder / ".klamm").exists()
 

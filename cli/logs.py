@@ -1,0 +1,113 @@
+"""`klamm logs`: prints the log files of the cluster in a folder of this machine, merged by time."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections import deque
+from contextlib import suppress
+from itertools import chain
+from operator import itemgetter
+from pathlib import Path
+from time import sleep
+from typing import Annotated, Final
+
+import typer
+
+from ..client.environment import share_a_broker
+from ..deploy.machine import control_process
+from ..deploy.machine.errors import DeployError
+from ..deploy.machine.layout import BROKER, ClusterLayout
+from ..deploy.machine.standing_cluster import StandingCluster, exists, no_cluster
+from .chosen_cluster import remote_servers
+from .folder import FOLDER, Folder
+from .terminal.output import PROFILE, client_errors
+
+_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3}")
+_FOLLOW_SECONDS: Final = 0.2
+
+
+@client_errors()
+def logs(
+    context: typer.Context,
+    nodes: Annotated[
+        list[str] | None,
+        typer.Argument(help="Such as broker-2, controller-1 or registry-1. A number is a broker. Default: all."),
+    ] = None,
+    last: Annotated[
+        int, typer.Option("--last", "--tail", "-n", min=0, max=10**9, metavar="N", help="Show the last N lines.")
+    ] = 100,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep showing new lines until Ctrl-C.")] = False,
+    folder: Folder = FOLDER,
+    # Accepted only to explain where the logs of such a cluster are.
+    bootstrap_servers: Annotated[
+        str | None, typer.Option("--bootstrap-servers", "--bootstrap-server", hidden=True)
+    ] = None,
+) -> None:
+    """Show the logs of the nodes on this machine.
+
+    These are the nodes of `klamm up`, whether they are running or not. Their lines are merged by time.
+    """
+    layout = _local_layout(folder, bootstrap_servers, context.meta.get(PROFILE))
+    files = [_LogFile(path) for path in _log_paths(layout, nodes or [])]
+    with suppress(KeyboardInterrupt):
+        _print_new_lines(files, last)
+        while follow:
+            sleep(_FOLLOW_SECONDS)
+            _print_new_lines(files, None)
+
+
+def _local_layout(folder: Path, servers: str | None, profile: str | None) -> ClusterLayout:
+    """:raises DeployError: the folder has no cluster, or another cluster is meant"""
+    if folder == FOLDER or servers or profile:
+        servers = remote_servers(servers, profile)
+    layout = StandingCluster.load(folder).layout if exists(folder) else None
+    own = "" if layout is None else f"{layout.bootstrap_servers},{layout.kafka_bootstrap_servers}"
+    if servers is not None and not share_a_broker(servers, own):
+        raise DeployError(
+            f"the logs of the cluster at {servers} are on its own machines; read them there, for example with "
+            "`journalctl -u klamm-node`, `docker logs` or `kubectl logs`"
+        )
+    if layout is None:
+        raise no_cluster(folder)
+    return layout
+
+
+def _log_paths(layout: ClusterLayout, names: list[str]) -> list[Path]:
+    """:raises typer.BadParameter: there is no node with one of these names"""
+    paths = {name: each.log_path for each in layout.members for name in (each.name, each.process)}
+    if layout.is_testing:
+        paths["control"] = layout.folder / control_process.LOG_FILE
+    wanted = [f"{BROKER}-{name}" if name.isdigit() else name.lower() for name in names] or list(paths)
+    if unknown := [name for name in wanted if name not in paths]:
+        raise typer.BadParameter(f"there is no node {unknown[0]!r}; the nodes are {', '.join(paths)}")
+    return list(dict.fromkeys(paths[name] for name in wanted))  # the two halves of a combined node share a log
+
+
+class _LogFile:
+    """Remembers how far a file was read. The file may not exist yet."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._position = 0
+        self._time = ""
+
+    def new_lines(self, last: int | None) -> list[tuple[str, str]]:
+        """Returns each line with its time. A line without one, as in a traceback, has that of the line before it."""
+        found = []
+        with suppress(FileNotFoundError), self._path.open("rb") as file:
+            is_truncated = self._path.stat().st_size < self._position
+            file.seek(0 if is_truncated else self._position)
+            for data in deque(file, last):
+                line = data.decode(errors="replace").rstrip("\n")
+                self._time = time[0] if (time := _TIME.match(line)) else self._time
+                found.append((self._time, line))
+            self._position = file.tell()
+        return found
+
+
+def _print_new_lines(files: list[_LogFile], last: int | None) -> None:
+    lines = sorted(chain.from_iterable(file.new_lines(last) for file in files), key=itemgetter(0))
+    for _, line in deque(lines, last):
+        print(line)
+    sys.stdout.flush()
