@@ -1,4 +1,4 @@
-"""`klamm certs ...`: makes certificates for nodes and clients, for users who have no authority (CA) of their own.
+"""`klamm certs ...`: makes certificates for nodes, servers and clients, for users without an authority (CA).
 
 A key is never overwritten, and only its owner can read it.
 """
@@ -73,7 +73,10 @@ def create_node(
     out: Out = None,
     folder: Folder = _FOLDER,
 ) -> None:
-    """Create key and certificate of a node."""
+    """Create key and certificate of a node.
+
+    Whoever has this file can act as the node, and read all records. For other servers, use `klamm certs server`.
+    """
     from ..transport.tls.node_authority import issue_to_node
 
     with client_errors():
@@ -88,6 +91,33 @@ def create_node(
         print(f"and to its `listeners`: NODES://{f'[{hosts[0]}]' if ':' in hosts[0] else hosts[0]}:9392")
 
 
+@commands.command("server")
+def create_server(
+    name: Annotated[str, typer.Argument(help="A name for the server, such as registry.")],
+    hosts: Annotated[
+        list[str], typer.Argument(metavar="HOST", help="All names and addresses by which clients reach it.")
+    ],
+    client: Annotated[
+        bool, typer.Option("--client", help="The server can also log in to brokers with it, as User:CN=NAME.")
+    ] = False,
+    days: Days = 365,
+    out: Out = None,
+    folder: Folder = _FOLDER,
+) -> None:
+    """Create key and certificate of a server that is not a node.
+
+    Use it for a schema registry, or for the proxy in front of the console. It has no rights in the cluster.
+    Clients trust it for every port of its hosts, so prefer names that no node has.
+    """
+    with client_errors():
+        path = out or _default_path(folder, "server", name)
+        _write_new(path, _authority(folder).issue(name, hosts=hosts, days=days, is_client=client))
+    print(f"Created {path}, valid until {_day(time.time() + days * 86_400)}.")
+    print(f"Copy it to the server. Its clients must trust {folder / _AUTHORITY}.")
+    print("For a schema registry, add to its settings:")
+    print(f"  ssl.keystore.location=/etc/klamm/{path.name}")
+
+
 @commands.command("client")
 def create_client(
     name: Annotated[str, typer.Argument(help="The name of the user or program.")],
@@ -97,11 +127,8 @@ def create_client(
 ) -> None:
     """Create key and certificate of a client. A node cannot use it."""
     with client_errors():
-        authority = _authority(folder)
-        if out is None and "/" in name:
-            raise KafkaConfigurationError(f"{name!r} cannot be part of a file's name; name the file with --out")
-        path = out or folder / f"client-{name}.pem"
-        key_store = authority.issue(name, days=days)
+        path = out or _default_path(folder, "client", name)
+        key_store = _authority(folder).issue(name, days=days)
         _write_new(path, key_store)
         from ..transport.tls.pem import read_key_store
 
@@ -127,6 +154,12 @@ def show(file: Annotated[Path, typer.Argument(help="A PEM file.")]) -> None:
             print(f"  valid until  {_day(expires_at_s)}{' (expired)' if is_over else ''}")
             for name in (*names.dns, *names.ips, *names.uris):
                 print(f"  name         {name}")
+
+
+def _default_path(folder: Path, kind: str, name: str) -> Path:
+    if "/" in name:
+        raise KafkaConfigurationError(f"{name!r} cannot be part of a file's name; name the file with --out")
+    return folder / f"{kind}-{name}.pem"
 
 
 def _authority(folder: Path) -> CertificateAuthority:

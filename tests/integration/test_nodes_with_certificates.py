@@ -33,7 +33,9 @@ TOPIC = "orders"
 START_SECONDS = 60
 
 
-OLD_CA, NEW_CA = (CertificateAuthority.create(f"{name} CA", time.time()) for name in ("Old", "New"))
+OLD_CA, NEW_CA = (
+    CertificateAuthority.create(f"{name} CA", time.time(), uris=[f"klamm://{TOPIC}"]) for name in ("Old", "New")
+)
 
 
 def key_store(authority: CertificateAuthority, node_id: int) -> bytes:
@@ -216,6 +218,29 @@ def test_a_controller_that_has_lost_its_disk_is_not_new(
     )
     assert format_command.main(["new", "--config", str(config)]) == 1
     assert "has taken part in this quorum before" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        ("server registry localhost", grpc.StatusCode.UNAVAILABLE),
+        ("server node-2 localhost --client", grpc.StatusCode.PERMISSION_DENIED),
+        ("node 2 localhost", None),
+    ],
+)
+def test_the_certificate_of_a_server_has_no_rights_of_a_node(
+    nodes: Nodes, tmp_path: Path, command: str, code: grpc.StatusCode | None
+) -> None:
+    """The last case shows that the same call works with a node's certificate."""
+    trusted = (nodes.folder / "1-ca.pem").read_bytes()
+    authority = next(each for each in (OLD_CA, NEW_CA) if each.certificate in trusted)
+    (tmp_path / "ca-key.pem").write_bytes(authority.key_store)
+    done = run_klamm("certs", *command.split(), "--folder", ".", "--out", "own.pem", folder=tmp_path, is_known=True)
+    assert done.returncode == 0, done.stderr
+    own = (tmp_path / "own.pem").read_bytes()
+    with grpc.secure_channel(f"{HOST}:{nodes.nodes_port}", grpc.ssl_channel_credentials(trusted, own, own)) as channel:
+        response = channel.unary_unary("/klamm.v1.Replication/HighWatermarks").future(b"", timeout=60)
+        assert response.code() is (code or grpc.StatusCode.OK), response.details()
 
 
 def test_a_client_cannot_follow_a_leader(nodes: Nodes) -> None:

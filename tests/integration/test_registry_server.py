@@ -119,8 +119,9 @@ def setup(tmp_path_factory: pytest.TempPathFactory, keys_url: str) -> Iterator[S
     with LocalCluster(1, 1, combined=True, secure=True, broker_config=config) as cluster:
         setup = Setup(cluster, folder, CertificateAuthority.create("Clients", time.time()))
         (folder / "clients.pem").write_bytes(setup.authority.certificate)
-        shutil.copy(cluster.data_folder / "security/ca.pem", folder)
-        shutil.copy(cluster.data_folder / "security/brokers.pem", folder / "registry.pem")
+        setup.shell("klamm certs ca my-cluster\n" + sample("registry-certificate", {"10.0.0.5": "127.0.0.1"}))
+        authorities = (cluster.data_folder / "security/ca.pem", folder / "certs/ca.pem")  # a local one keeps no key
+        (folder / "ca.pem").write_bytes(b"".join(map(Path.read_bytes, authorities)))
         cluster.add_user("registry", "CHANGE-ME")
         print_sample, start = sample("registry-start").splitlines()
         setup.shell(sample("registry-acls") + print_sample)

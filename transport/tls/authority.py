@@ -72,12 +72,19 @@ class CertificateAuthority:
         return cls(_key_store(key, builder, key), now_s)
 
     def issue(
-        self, name: str, *, hosts: Sequence[str] = (), uris: Sequence[str] = (), days: int = CERTIFICATE_DAYS
+        self,
+        name: str,
+        *,
+        hosts: Sequence[str] = (),
+        uris: Sequence[str] = (),
+        days: int = CERTIFICATE_DAYS,
+        is_client: bool = True,
     ) -> bytes:
         """A new key and its certificate in PEM: a key store for a server, a client, or both in one.
 
         :param name: the common name (CN) of the subject
         :param hosts: host names and addresses at which a server is reached
+        :param is_client: False if its owner must not be able to log in with it
         """
         from cryptography import x509
         from cryptography.x509.oid import ExtendedKeyUsageOID
@@ -86,9 +93,8 @@ class CertificateAuthority:
         builder = _builder(_name(name), self._certificate.subject, key, self._now, days)
         builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         builder = builder.add_extension(_key_usage(is_authority=False), critical=True)
-        builder = builder.add_extension(
-            x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False
-        )
+        usages = [ExtendedKeyUsageOID.SERVER_AUTH, *([ExtendedKeyUsageOID.CLIENT_AUTH] if is_client else [])]
+        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         builder = builder.add_extension(issuer, critical=False)
         others = [*map(_host, hosts), *map(x509.UniformResourceIdentifier, uris)]

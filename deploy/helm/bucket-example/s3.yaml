@@ -55,7 +55,7 @@ spec:
               . /etc/bucket/keys
               exec weed -logtostderr server -dir=/data -ip=127.0.0.1 -master.peers=none -master.telemetry=false \
                 -master.volumeSizeLimitMB=1024 -volume.max=0 -s3 -s3.ip.bind=0.0.0.0 -s3.port.iceberg=0 \
-                -s3.cert.file=/etc/s3/node.pem -s3.key.file=/etc/s3/node.pem
+                -s3.cert.file=/etc/s3/s3.pem -s3.key.file=/etc/s3/s3.pem
           env:
             - name: WEED_MASTER_VOLUME_GROWTH_COPY_1 # with more, one of the first puts can take 13 seconds
               value: "1"

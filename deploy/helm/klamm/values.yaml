@@ -59,7 +59,8 @@ registry:
   enabled: false
   replicas: 2 # each can write
   # A secret that turns on HTTPS. It is required if `settings` give the listener GRPC TLS or logins. Its keys:
-  #   registry.pem         the registry's private key and certificate
+  #   registry.pem         the registry's private key and certificate, from `klamm certs server registry HOST`, never a
+  #                        node's. With SSL at GRPC, add --client, because it is the registry's login, too
   #   ca.pem               with TLS at GRPC: the authority of the brokers' certificates
   #   username, password   with SASL at GRPC: the registry's own login, by default with SCRAM-SHA-512
   secretName: ""

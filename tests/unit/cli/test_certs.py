@@ -60,6 +60,13 @@ def test_a_client_gets_a_certificate_that_is_not_good_for_a_node(folder: Path) -
         network_with_certificates(*paths, NodeRole.BROKER, 1)
 
 
+def test_a_server_gets_a_certificate_for_its_hosts_that_names_no_node(folder: Path) -> None:
+    assert "ssl.keystore.location=" in certs(folder, "server", "registry", "10.0.0.5", "schemas.example.org")
+    shown = certs(folder, "show", "certs/server-registry.pem").splitlines()
+    assert [line.split()[-1] for line in shown if "  name  " in line] == ["schemas.example.org", "10.0.0.5"]
+    assert (folder / "certs/server-registry.pem").stat().st_mode & 0o777 == 0o600
+
+
 def test_keys_are_for_their_owner_alone_and_never_overwritten(folder: Path) -> None:
     certs(folder, "node", "1", "localhost")
     before = {path: path.read_bytes() for path in (folder / "certs").iterdir()}
@@ -86,6 +93,8 @@ def test_keys_are_for_their_owner_alone_and_never_overwritten(folder: Path) -> N
         (("show", "missing.pem"), "No such file"),
         (("show", "empty.pem"), "empty.pem: has no certificate"),
         (("client", "a/b"), "--out"),
+        (("server", "a/b", "host"), "--out"),
+        (("server", "registry", "klamm://orders/broker/1"), "must be a host name or an address"),
     ],
 )
 def test_mistakes_have_an_error_message(folder: Path, arguments: tuple[str, ...], words: str) -> None:
