@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -11,7 +12,7 @@ from ..client.operations.offsets import offsets_by_time
 from ..client.operations.partitions import name_of
 from ..client.operations.status.health import is_under_replicated
 from ..client.operations.status.problems import line_of, of_topic
-from ..client.operations.status.topic_state import may_be_tiered, topic_state
+from ..client.operations.status.topic_state import may_be_tiered, topic_state, write_refusals
 from ..client.operations.units import shown_value, size_text
 from ..client.operations.wording import count_of, id_list
 from ..client.structs import (
@@ -58,12 +59,17 @@ commands = command_group()
 _RARE: Final = ("offline", "adding", "removing", "elr")
 """Columns that are empty for a healthy topic, and then left out."""
 _TIERS_MS_MAX: Final = 3_000
+_NO_CONTROLLER: Final = (
+    "klamm: no controller is active, or you may not describe the cluster. So writes may fail for a reason that is not "
+    "shown here; see `klamm status`."
+)
 
 Tiers = dict[TopicPartition, PartitionTiers]
 Configs = Annotated[
     list[str] | None,
     typer.Option(
         "--config",
+        "-c",
         metavar="KEY=VALUE",
         help="A topic setting. Can be repeated. Durations and sizes can have units: retention.ms=7d, "
         "retention.bytes=1GB.",
@@ -166,7 +172,7 @@ def describe_topics(
 ) -> None:
     """Show the partitions, leaders, replicas and settings of topics.
 
-    For a tiered topic, also show what it has in the bucket.
+    If a partition refuses writes, say why. For a tiered topic, also show what it has in the bucket.
     """
     with connected_admin(bootstrap_servers) as admin:
         with suggesting(names or (), admin.list_topics):
@@ -176,18 +182,20 @@ def describe_topics(
             topics = [topic for topic in found if topic.partitions]
         resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
         configs = admin.describe_configs(resources) if resources else {}
-        full, reported = _cluster_state(admin)
+        full, reported = _cluster_state(admin, warning=_NO_CONTROLLER)
         tiered = {resource.name for resource in resources if may_be_tiered(configs[resource])}
         led = [name_of(each) for it in topics if it.name in tiered for each in it.partitions if each.leader is not None]
         tiers = admin.describe_tiers(led, within_ms=_TIERS_MS_MAX) if led else {}
     if as_json:
         pairs = zip(topics, resources, strict=True)
-        print_json([_document(topic, configs[resource], reported, tiers) for topic, resource in pairs])
+        print_json([_document(topic, configs[resource], full, reported, tiers) for topic, resource in pairs])
         return
     if not topics:
         print("There are no such partitions." if under_replicated or unavailable else "There are no topics.")
     for topic, resource in zip(topics, resources, strict=True):
         print(f"topic {topic.name}   {topic_state(topic, full, reported)}")
+        for refusal in write_refusals(topic, configs[resource], full):
+            say(refusal.message)
         print(f"id: {topic.topic_id}")
         set_here = [
             f"{each.name}={shown_value(each.name, each.value)}" for each in configs[resource] if each.source == "TOPIC"
@@ -298,11 +306,18 @@ def _replication_factor(topic: TopicInfo) -> int:
     return max((len(partition.replicas) for partition in topic.partitions), default=0)
 
 
-def _cluster_state(admin: Admin) -> tuple[set[int], ProblemList]:
-    """The brokers whose disks are full, and the problems of the nodes; none if there is no active controller."""
+def _cluster_state(admin: Admin, warning: str | None = None) -> tuple[set[int], ProblemList]:
+    """The brokers whose disks are full, and the problems of the nodes; none if there is no active controller.
+
+    :param warning: printed in that case
+    """
     try:
         cluster = admin.describe_cluster()
     except KafkaError:
+        cluster = None
+    if warning and (cluster is None or cluster.quorum is None):
+        say(warning, sys.stderr)
+    if cluster is None:
         return set(), ProblemList()
     return {broker.broker_id for broker in cluster.brokers if broker.disk_state == "full"}, cluster.problems
 
@@ -330,7 +345,9 @@ def _tiers_of(topic: TopicInfo, tiers: Tiers) -> dict[int, PartitionTiers]:
     return {each.partition: tiers[name_of(each)] for each in topic.partitions if name_of(each) in tiers}
 
 
-def _document(topic: TopicInfo, configs: list[ConfigEntry], reported: ProblemList, tiers: Tiers) -> dict[str, Any]:
+def _document(
+    topic: TopicInfo, configs: list[ConfigEntry], full: set[int], reported: ProblemList, tiers: Tiers
+) -> dict[str, Any]:
     return {
         "name": topic.name,
         "topic_id": str(topic.topic_id),
@@ -338,5 +355,6 @@ def _document(topic: TopicInfo, configs: list[ConfigEntry], reported: ProblemLis
         "partitions": [partition._asdict() for partition in topic.partitions],
         "tiers": [{"partition": number, **each._asdict()} for number, each in _tiers_of(topic, tiers).items()],
         "configs": {entry.name: {"value": entry.value, "source": entry.source} for entry in configs},
+        "write_refusals": [refusal._asdict() for refusal in write_refusals(topic, configs, full)],
         "problems": [asdict(problem) for problem in _problems_of(topic, reported)],
     }

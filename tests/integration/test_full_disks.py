@@ -105,7 +105,8 @@ def test_rule_27_everything_rests_while_all_disks_are_full_and_goes_on_with_spac
     # Everybody is told.
     listed = _klamm(cluster, "topics", "list")
     assert "3 on a full disk" in listed and "1 on a full disk" in listed and "healthy" not in listed
-    assert "1 on a full disk" in _klamm(cluster, "topics", "describe", "orders")
+    described = _klamm(cluster, "topics", "describe", "orders")
+    assert "1 on a full disk" in described and "are refused" in described
     assert _klamm(cluster, "brokers").count("disk full") == 3
     assert "the disk of broker-2 is full, so that clients cannot write" in cluster.describe().problems
 

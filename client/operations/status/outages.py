@@ -11,7 +11,7 @@ from typing import Final
 from ...structs import ClusterInfo, PartitionInfo
 from ..wording import partition_list
 from .cluster_status import RUNNING
-from .health import is_majority
+from .health import is_majority, is_under_min_isr
 
 REACHABLE: Final = "reachable"
 """The state of a controller that the active one reaches, if nothing is known about its process."""
@@ -54,8 +54,7 @@ def _partition_outages(partitions: Sequence[PartitionInfo], alive: Set[int]) -> 
             f"Bring back {_any_of('broker', missing)}: nobody can write to {_names(leaderless)} or read from there "
             "without a leader."
         )
-    # A partition has eligible leader replicas only while its ISR is smaller than min.insync.replicas.
-    too_few = [each for each in partitions if each.leader is not None and each.eligible_leader_replicas]
+    too_few = [each for each in partitions if is_under_min_isr(each)]
     if missing := {broker for each in too_few for broker in each.replicas} - alive:
         yield (
             f"Bring back {_any_of('broker', missing)}: producers with acks=all cannot write to {_names(too_few)}, "

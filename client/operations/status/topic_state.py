@@ -3,13 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from ...structs import ConfigEntry, ProblemList, TopicInfo
-from .health import is_under_replicated
+from ..wording import partition_list
+from .health import is_under_min_isr, is_under_replicated
 from .problems import fault_counts
 
 HEALTHY: Final = "healthy"
+_REASONS: Final = {
+    "read_only_copy": "the topic is a read-only copy until `klamm migrate promote`, or until its restore has finished",
+    "no_leader": "there is no leader",
+    "disk_full": "the leader's disk is full",
+    "not_enough_replicas": "fewer replicas are in sync than min.insync.replicas requires",
+}
+
+
+class WriteRefusal(NamedTuple):
+    """One reason why some partitions of a topic refuse writes."""
+
+    reason: str  # a key of `_REASONS`
+    partitions: list[int]
+    message: str
 
 
 def topic_state(topic: TopicInfo, full_brokers: Container[int | None], reported: ProblemList) -> str:
@@ -21,6 +36,26 @@ def topic_state(topic: TopicInfo, full_brokers: Container[int | None], reported:
     problems += [f"{full} on a full disk"] * bool(full)
     state = ", ".join([*problems, *fault_counts(topic.name, reported)]) or HEALTHY
     return f"{state}, read-only copy" if topic.is_copy else state
+
+
+def write_refusals(
+    topic: TopicInfo, settings: Iterable[ConfigEntry], full_brokers: Container[int | None]
+) -> list[WriteRefusal]:
+    """Returns why producers cannot write to the topic now. It is empty if every partition accepts writes."""
+    minimum = next((int(each.value) for each in settings if each.name == "min.insync.replicas"), 1)
+    refusing = {
+        "read_only_copy": [each.partition for each in topic.partitions if topic.is_copy],
+        "no_leader": [each.partition for each in topic.partitions if each.leader is None],
+        "disk_full": [each.partition for each in topic.partitions if each.leader in full_brokers],
+        "not_enough_replicas": [each.partition for each in topic.partitions if is_under_min_isr(each, minimum)],
+    }
+    found = []
+    for reason, numbers in refusing.items():
+        if numbers:
+            writes = "Writes with acks=all" if reason == "not_enough_replicas" else "Writes"
+            names = partition_list([f"{topic.name}-{number}" for number in numbers])
+            found.append(WriteRefusal(reason, numbers, f"{writes} to {names} are refused: {_REASONS[reason]}."))
+    return found
 
 
 def may_be_tiered(settings: Iterable[ConfigEntry]) -> bool:
