@@ -6,8 +6,9 @@ import logging
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
+from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, cast
@@ -20,8 +21,14 @@ from ..client.operations.record_json import NewRecord, parse_json_line
 from ..client.operations.record_range import parse_time_ms
 from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of, did_you_mean
-from ..client.structs import SCHEMAS_TOPIC
-from ..proto.errors import KafkaError, KafkaTimeoutError, MessageSizeTooLargeError, UnknownTopicOrPartitionError
+from ..client.structs import SCHEMAS_TOPIC, NewTopic
+from ..proto.errors import (
+    KafkaError,
+    KafkaTimeoutError,
+    MessageSizeTooLargeError,
+    TopicAlreadyExistsError,
+    UnknownTopicOrPartitionError,
+)
 from ..schemas.sandbox import BlockingSandbox
 from ..schemas.wire_format import Part
 from .arguments import Topic
@@ -30,7 +37,9 @@ from .record_schemas import Choice, Encoding, KeyMessage, KeySchema, KeySubject,
 from .terminal.output import (
     BootstrapServers,
     client_errors,
+    confirm,
     connected_admin,
+    is_interactive,
     parse_pairs,
     reachable_servers,
     say,
@@ -45,6 +54,8 @@ _BUFFER_BYTES = 32 * 1024 * 1024
 _TRANSACTION_TIMEOUT_MS = 300_000
 """The time allowed for all lines. If the command hangs, read_committed consumers wait this long."""
 _PROGRESS_EVERY: Final = 500
+_TYPO_RATIO: Final = 0.75
+"""Names that are this similar may be typos of each other. "tset" and "test" are, "offers" and "orders" are not."""
 
 
 class _Outcome:
@@ -103,6 +114,7 @@ def produce(
             help="Read from this file. Default: standard input.",
         ),
     ] = None,
+    key: Annotated[str | None, typer.Option("--key", help="Give every record this key.")] = None,
     key_separator: Annotated[
         str | None,
         typer.Option(
@@ -149,6 +161,14 @@ def produce(
     max_record_bytes: Annotated[
         int, typer.Option("--max-record-bytes", min=1, help="The largest record. The topic must allow it, too.")
     ] = 1024 * 1024,
+    create_topic: Annotated[
+        bool,
+        typer.Option(
+            "--create-topic",
+            help="Create the topic if it is missing, even if its name looks like a typo or the cluster creates no "
+            "topics on first use.",
+        ),
+    ] = False,
     value_schema: ValueSchema = None,
     key_schema: KeySchema = None,
     value_subject: ValueSubject = None,
@@ -158,7 +178,7 @@ def produce(
     raw: Annotated[bool, typer.Option("--raw", help="Do not encode, even if the topic has a schema.")] = False,
     bootstrap_servers: BootstrapServers = None,
     registry_url: RegistryUrl = None,
-    as_json: Annotated[
+    json_lines: Annotated[  # not `as_json`, which is for output, and which `-o json` sets
         bool,
         typer.Option(
             "--json",
@@ -171,23 +191,28 @@ def produce(
 
     Each line is one record. At a line that is not valid, the command stops and prints its number.
     If the topic has a schema in a known registry, lines are JSON, and are encoded with it.
+
+    If the topic is missing and another one has nearly the same name, the command asks before it creates the topic.
+    If standard input is not a terminal, it stops instead.
     """
     from ..client.producer import Producer  # here, because it imports grpc
 
-    if keep_partitions and (partition is not None or not as_json):
+    if keep_partitions and (partition is not None or not json_lines):
         raise typer.BadParameter("--keep-partitions requires --json, and cannot be used with --partition")
+    if create_topic and (delay or at):
+        raise typer.BadParameter("--create-topic cannot be used with --delay or --at; run `klamm queues setup` first")
     if transactional and acks not in ("all", "-1"):
         raise typer.BadParameter("--transactional requires --acks all")
     when = _when(delay, at)
     headers = tuple((name, value.encode()) for name, value in parse_pairs(header or [], "--header"))
-    parse = _line_parser(key_separator, as_json)
+    parse = _line_parser(key, key_separator, json_lines)
     choices: dict[Part, Choice] = {
         "key": Choice(key_schema, key_subject, key_message),
         "value": Choice(value_schema, value_subject, value_message),
     }
-    if any(choices["key"]) and key_separator is None and not as_json:
-        raise typer.BadParameter("a schema for keys requires --key-separator or --json")
-    if encoding := _encoding(context, registry_url, topic, choices, None if as_json else parse, raw=raw):
+    if any(choices["key"]) and key is None and key_separator is None and not json_lines:
+        raise typer.BadParameter("a schema for keys requires --key, --key-separator or --json")
+    if encoding := _encoding(context, registry_url, topic, choices, None if json_lines else parse, raw=raw):
         parse = encoding.parse
 
     def record_of(line: bytes) -> NewRecord:
@@ -219,7 +244,7 @@ def produce(
         transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS,
     )
     with _explained_delays(), producer:
-        is_new = not when and _create_if_missing(bootstrap_servers, producer, topic)
+        is_new = not when and _create_if_missing(bootstrap_servers, producer, topic, is_wanted=create_topic)
         if file is None and sys.stdin.isatty():
             print("Type one record per line. Press Ctrl-D to finish.", file=sys.stderr)
         source: Any = nullcontext(sys.stdin.buffer) if file is None else file.open("rb")
@@ -270,12 +295,12 @@ def _encoding(
     return Encoding(registry, context.with_resource(BlockingSandbox()), topic, choices, parse_text)
 
 
-def _line_parser(key_separator: str | None, as_json: bool) -> Callable[[bytes], NewRecord]:
-    """:raises typer.BadParameter: the separator cannot be used"""
+def _line_parser(key: str | None, key_separator: str | None, json_lines: bool) -> Callable[[bytes], NewRecord]:
+    """:raises typer.BadParameter: the options conflict, or the separator cannot be used"""
+    if (key is not None) + (key_separator is not None) + json_lines > 1:
+        raise typer.BadParameter("--key, --key-separator and --json cannot be used together")
     if key_separator is None:
-        return parse_json_line if as_json else partial(NewRecord, None)
-    if as_json:
-        raise typer.BadParameter("--key-separator and --json cannot be used together")
+        return parse_json_line if json_lines else partial(NewRecord, None if key is None else key.encode())
     if not key_separator:
         raise typer.BadParameter("the separator cannot be empty", param_hint="--key-separator")
     return partial(_split, _unescaped(key_separator))
@@ -318,22 +343,43 @@ def _unescaped(text: str) -> bytes:
         raise typer.BadParameter(message, param_hint="--key-separator") from None
 
 
-def _create_if_missing(bootstrap_servers: str | None, producer: Producer, topic: str) -> bool:
-    """Returns True if the cluster has created the topic now. If it does not create topics, this fails at once and not
-    only after `max_block_ms`.
+def _create_if_missing(bootstrap_servers: str | None, producer: Producer, topic: str, *, is_wanted: bool) -> bool:
+    """Returns True if the topic was created now. If the user has not asked for that and the cluster does not create
+    topics on first use, this fails at once and not only after `max_block_ms`.
     """
     with connected_admin(bootstrap_servers) as admin:
         try:
             admin.describe_topics([topic])
             return False
         except UnknownTopicOrPartitionError:
-            hint = did_you_mean(topic, admin.list_topics())
+            known = admin.list_topics()
+        if is_wanted or _is_confirmed_despite_typo(bootstrap_servers, topic, known):
+            with suppress(TopicAlreadyExistsError):  # somebody else was quicker
+                admin.create_topics([NewTopic(topic)])
+            return True
     try:
         producer.partitions_for(topic, timeout_ms=_TOPIC_WAIT_MS)  # the cluster may create the topic on first use
     except KafkaTimeoutError:
         raise UnknownTopicOrPartitionError(
-            f"topic {topic!r} does not exist{hint}; create it with: klamm topics create {topic}"
+            f"topic {topic!r} does not exist{did_you_mean(topic, known)}; create it with: klamm topics create {topic}"
         ) from None
+    return True
+
+
+def _is_confirmed_despite_typo(bootstrap_servers: str | None, topic: str, known: Iterable[str]) -> bool:
+    """Asks whether to create a topic whose name looks like a typo. Returns False if it does not look like one.
+
+    :raises UnknownTopicOrPartitionError: nobody can be asked, because standard input is not a terminal
+    :raises typer.Abort: the answer is no
+    """
+    names = {name.lower(): name for name in known}
+    near = get_close_matches(topic.lower(), names, n=1, cutoff=_TYPO_RATIO)
+    if not near:
+        return False
+    missing = f"{topic!r} does not exist (did you mean {names[near[0]]!r}?)"
+    if not is_interactive():
+        raise UnknownTopicOrPartitionError(f"topic {missing}; nothing was written. To create it, add --create-topic")
+    confirm(f"Create topic {topic}", bootstrap_servers, yes=False, details=[f"Topic {missing}."])
     return True
 
 

@@ -45,11 +45,12 @@ def test_the_recipes_of_the_page(run: Run) -> None:
                 shown = subprocess.check_output(shlex.split(command), text=True)
         return shown
 
-    for line in (sample("cli-write") + sample("cli-copy")).splitlines():
+    for line in (sample("cli-write") + sample("cli-copy")).replace("\\\n", "").splitlines():
         run_line(line)
     assert "retention.bytes=1000000000 (1 GB), retention.ms=604800000 (7 days)" in run("topics describe orders")
     for line in sample("cli-read").splitlines():
         assert run_line(line).split() == line.partition("#")[2].split(), line
+    assert json.loads(run_line(sample("cli-spellings").strip()))
     dry, real = map(run_line, sample("cli-trim").splitlines())
     assert "nothing to delete" in dry and "Deleted the records at 2 offsets of topic orders on the cluster at" in real
     both = run("consume orders copy -o 0:3 -f '%t:%k:%s '").split()
@@ -134,7 +135,7 @@ def test_a_regular_expression_finds_new_topics(run: Run, plain_cluster: LocalClu
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as reader:
         try:
             assert reader.stdout is not None and reader.stdout.readline() == "last\n"
-            run(f"produce {fresh_topic}-b", "new\n")
+            run(f"produce {fresh_topic}-b --create-topic", "new\n")
             assert (reader.stdout.read(), reader.wait()) == ("new\n", 0)
         finally:
             reader.kill()

@@ -136,6 +136,9 @@ spec:
               value: /etc/kafka/node/node.pem
             - name: KAFKA_LISTENER_NAME_NODES_SSL_TRUSTSTORE_LOCATION
               value: /etc/kafka/node/ca.pem
+            # A misspelled name must not create a topic.
+            - name: KAFKA_AUTO_CREATE_TOPICS_ENABLE
+              value: "false"
             - name: KAFKA_DEFAULT_REPLICATION_FACTOR
               value: "3"
             - name: KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR

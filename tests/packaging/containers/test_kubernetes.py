@@ -11,7 +11,7 @@ from harness.klamm_command import run_klamm
 from harness.manifests import chart_manifests, config_map, plain_manifests
 from harness.waiting import wait_for
 
-WRITE_AND_READ = "echo hello | klamm produce orders && klamm consume orders --from-beginning --max-messages 1"
+WRITE_AND_READ = "echo hello | klamm produce orders --create-topic && klamm consume orders --from-beginning -n 1"
 FROM_OUTSIDE = """
 kafka-configs --bootstrap-server events-0:9092 --alter --user ann --add-config 'SCRAM-SHA-512=[password=a-long-secret]'
 cat > /dev/shm/client <<END

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import json
+import os
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster, ProduceFault
+from harness.klamm_command import KLAMM
 from klamm.cli.app import app
 from klamm.cli.terminal import output
+from klamm.client import Admin
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.produce import delays
+from klamm.client.structs import ClusterInfo
 from klamm.proto.controller_pb2 import DISK_FULL, BrokerDisk
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import set_offset_and_epoch
@@ -112,8 +117,68 @@ def test_produce_says_once_why_it_waits(cluster: FakeCluster, monkeypatch: pytes
 
 def test_produce_reports_a_new_topic(cluster: FakeCluster) -> None:
     cluster.auto_create = True
-    first, second = (klamm("produce", "ordres", cluster=cluster, stdin=b"x\n") for _ in range(2))
-    assert (first.stderr, second.stderr) == ("Wrote 1 record to ordres (new topic).\n", "Wrote 1 record to ordres.\n")
+    first, second = (klamm("produce", "offers", cluster=cluster, stdin=b"x\n") for _ in range(2))
+    assert (first.stderr, second.stderr) == ("Wrote 1 record to offers (new topic).\n", "Wrote 1 record to offers.\n")
+
+
+@pytest.mark.parametrize("typo", ["ordres", "ORDERS", "order"])
+def test_produce_does_not_create_a_likely_typo_unasked(cluster: FakeCluster, typo: str) -> None:
+    cluster.auto_create = True
+    refused = klamm("produce", typo, cluster=cluster, stdin=b"y\n")  # a record, and not an answer
+    assert refused.exit_code == 1 and "'orders'" in refused.stderr and "--create-topic" in refused.stderr
+    assert list(cluster.topics) == ["orders"]
+
+
+@pytest.mark.slow
+def test_produce_creates_a_topic_on_request_even_if_the_cluster_would_not(cluster: FakeCluster) -> None:
+    for _ in range(2):
+        assert klamm("produce", "ordres", "--create-topic", cluster=cluster, stdin=b"x\n").exit_code == 0
+    assert klamm("consume", "ordres", "-b", "-e", cluster=cluster).stdout == "x\nx\n"
+
+
+@pytest.mark.slow
+def test_produce_asks_about_a_likely_typo_on_a_terminal(cluster: FakeCluster) -> None:
+    def typed(keys: bytes) -> int:
+        keyboard, terminal = os.openpty()
+        try:
+            os.write(keyboard, keys)
+            command = [str(KLAMM), "produce", "ordres", "--brokers", cluster.bootstrap_servers]
+            return subprocess.run(command, stdin=terminal, capture_output=True, timeout=60, check=False).returncode
+        finally:
+            os.close(keyboard)
+            os.close(terminal)
+
+    cluster.auto_create = True
+    assert typed(b"\n") == 1 and "ordres" not in cluster.topics
+    assert typed(b"y\ntea\n\x04") == 0
+    assert klamm("consume", "ordres", "-b", "-e", cluster=cluster).stdout == "tea\n"
+
+
+@pytest.mark.slow
+def test_produce_gives_every_record_one_key(cluster: FakeCluster) -> None:
+    assert klamm("produce", "orders", "--key", "ann", cluster=cluster, stdin=b"a:1\nb\n").exit_code == 0
+    lines = klamm("consume", "orders", "-o", "json", "-o", ":end", cluster=cluster).stdout.splitlines()
+    assert [(each["key"], each["value"]) for each in map(json.loads, lines)] == [("ann", "a:1"), ("ann", "b")]
+
+
+def test_describe_says_why_writes_are_refused(cluster: FakeCluster) -> None:
+    def refusals() -> Any:
+        return json.loads(klamm("topic", "describe", "orders", "-o", "json", cluster=cluster).stdout)[0][
+            "write_refusals"
+        ]
+
+    assert refusals() == []
+    for broker in cluster.brokers:
+        broker.disk = BrokerDisk(total_bytes=1000, free_bytes=10, state=DISK_FULL)
+    [refusal] = refusals()
+    assert (refusal["reason"], refusal["partitions"]) == ("disk_full", [0, 1])
+    assert refusal["message"] in klamm("topics", "describe", "orders", cluster=cluster).stdout
+
+
+def test_describe_warns_if_it_cannot_know(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert klamm("topics", "describe", cluster=cluster).stderr == ""
+    monkeypatch.setattr(Admin, "describe_cluster", lambda _: ClusterInfo("id", None, (), None, 0))
+    assert "no controller is active" in klamm("topics", "describe", cluster=cluster).stderr
 
 
 def test_offsets_of_a_topic_and_of_a_group(cluster: FakeCluster) -> None:
@@ -192,6 +257,10 @@ def test_consume_from_an_offset_and_from_the_end(cluster: FakeCluster, tmp_path:
         (["consume", "-r", "order"], 1, "no topic matches"),
         (["consume", "-r", "*"], 2, "not a valid regular expression"),
         (["produce", "orders", "--keep-partitions"], 2, "requires --json"),
+        (["produce", "orders", "--key", "ann", "-k", ":"], 2, "cannot be used together"),
+        (["produce", "orders", "--key", "ann", "--json"], 2, "cannot be used together"),
+        (["produce", "orders", "-o", "json"], 2, "No such option"),
+        (["topics", "list", "-o", "yaml"], 2, "only the value json"),
         (["produce", "orders", "--json", "-k", ":"], 2, "cannot be used together"),
         (["topics", "alter", "orders", "--config", "retention.ms=1GB"], 2, "retention.ms: '1GB' must be a duration"),
         (["configs", "alter", "log.retention.bytes=1h"], 2, "must be a size"),
@@ -239,7 +308,7 @@ def test_names_are_completed(cluster: FakeCluster, monkeypatch: pytest.MonkeyPat
     ("typed", "meant"),
     [
         ("topcs", "topics"),
-        ("topics ls", "topics list"),
+        ("topic lst", "topics list"),
         ("topics discribe", "topics describe"),
         ("describe", "topics describe` or `klamm groups describe` or `klamm queues describe"),
         ("topics deleet", "topics delete"),

@@ -59,6 +59,12 @@ def test_topics_made_while_the_first_brokers_start_have_three_replicas(sample: S
 
 
 @pytest.mark.slow
+def test_no_topic_is_created_on_first_use(sample: Sample) -> None:
+    for broker in (BrokerConfig.load(sample("broker")), CombinedConfig.load(sample("node")).broker):
+        assert not broker.auto_create_topics
+
+
+@pytest.mark.slow
 def test_clusters_made_from_the_samples_get_a_name_of_their_own(sample: Sample) -> None:
     """With a wrong address, two quorums of the same name would accept each other's messages."""
     default = QUORUM_ID.default

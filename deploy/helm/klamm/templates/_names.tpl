@@ -63,6 +63,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $own := dict "controller.quorum.voters" (include "klamm.voters" .) -}}
 {{- $_ := set $own "listener.name.nodes.ssl.keystore.location" "/etc/kafka/node/node.pem" -}}
 {{- $_ := set $own "listener.name.nodes.ssl.truststore.location" "/etc/kafka/node/ca.pem" -}}
+{{- $_ := set $own "auto.create.topics.enable" "false" -}}
 {{- range $key := list "default.replication.factor" "offsets.topic.replication.factor" "transaction.state.log.replication.factor" -}}
 {{- $_ := set $own $key (min 3 (int $.Values.nodes)) -}}
 {{- end -}}
