@@ -315,7 +315,7 @@ def _cluster_state(admin: Admin, warning: str | None = None) -> tuple[set[int], 
         cluster = admin.describe_cluster()
     except KafkaError:
         cluster = None
-    if warning and (cluster is None or cluster.quorum is None):
+    if warning and (cluster is None or cluster.controller_id is None):
         say(warning, sys.stderr)
     if cluster is None:
         return set(), ProblemList()

@@ -17,7 +17,6 @@ from klamm.cli.terminal import output
 from klamm.client import Admin
 from klamm.client.network.loop_thread import loop_thread
 from klamm.client.produce import delays
-from klamm.client.structs import ClusterInfo
 from klamm.proto.controller_pb2 import DISK_FULL, BrokerDisk
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import set_offset_and_epoch
@@ -177,7 +176,8 @@ def test_describe_says_why_writes_are_refused(cluster: FakeCluster) -> None:
 
 def test_describe_warns_if_it_cannot_know(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     assert klamm("topics", "describe", cluster=cluster).stderr == ""
-    monkeypatch.setattr(Admin, "describe_cluster", lambda _: ClusterInfo("id", None, (), None, 0))
+    describe = Admin.describe_cluster  # a controller that is left alone still describes the quorum
+    monkeypatch.setattr(Admin, "describe_cluster", lambda admin: describe(admin)._replace(controller_id=None))
     assert "no controller is active" in klamm("topics", "describe", cluster=cluster).stderr
 
 
