@@ -41,7 +41,7 @@ async def lines(request: Request) -> Response:
     else:
         charts = _traffic("All topics", history.cluster)
         topics = ((name, each[0]) for name, each in history.topics.items() if name not in history.internal)
-        charts["records"] += _highest(topics)
+        charts["records"] += _highest(each for each in topics if each[1].peak())
         queues = {name for name, kind in sampler.group_types.items() if kind == SHARE}
         charts["groups"] = _highest(each for each in history.groups.items() if each[0] not in queues)
         charts["queues"] = _highest(each for each in history.groups.items() if each[0] in queues)

@@ -33,7 +33,7 @@ function create(canvas, unit) {
       layout: { autoPadding: false, padding: { right: 4 } },
       maintainAspectRatio: false,
       interaction: { mode: "index", intersect: false },
-      plugins: { legend: { display: false }, tooltip: { filter: (item) => item.raw != null, callbacks: { label, title: ([item]) => item && clock(item.parsed.x, "medium") } } },
+      plugins: { legend: { display: false }, tooltip: { itemSort: (a, b) => b.raw - a.raw, filter: (item) => item.raw != null, callbacks: { label, title: ([item]) => item && clock(item.parsed.x, "medium") } } },
       scales: {
         x: { type: "linear", afterBuildTicks, grid: { drawOnChartArea: false }, ticks: { maxRotation: 0, callback: time } },
         y: { min: 0, suggestedMax: 4, border: { display: false }, ticks: { maxTicksLimit: 6, precision: 0, callback: (value) => amount(value, unit) } },

@@ -7,12 +7,16 @@ from __future__ import annotations
 
 import io
 import json
+import math
 import os
+import random
 import re
 import shutil
 import subprocess
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -119,10 +123,10 @@ def page(browser: Browser, address: str) -> Iterator[Page]:
 
 def picture(page: Page, name: str, *, is_whole: bool = False) -> None:
     if PICTURES:
-        if page.locator("[data-chart]").count():
+        if page.locator("[data-chart]").count() and name not in ("charts", "topic"):  # these two have their traffic
             page.wait_for_timeout(16_000)  # so that the charts have a few measurements to draw
         taken = Image.open(io.BytesIO(page.screenshot(animations="disabled", full_page=is_whole))).convert("RGB")
-        small = taken.quantize(128, Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE)
+        small = taken.quantize(256, Image.Quantize.MEDIANCUT, dither=Image.Dither.NONE)
         small.save(Path(PICTURES) / f"console-{name}.png", optimize=True)
 
 
@@ -388,9 +392,102 @@ def test_topics_show_how_fast_they_grow(page: Page) -> None:
     expect(page.get_by_label("retention.ms", exact=True)).to_have_value("12 hours")
     expect(page.get_by_label("retention.ms", exact=True)).to_be_visible()  # not among the folded ones
     expect(page.locator("[data-chart=bytes] li").first).to_have_text("Written 0 B/s")
-    picture(page, "topic")
     page.get_by_role("link", name="Live").click()
     page.get_by_role("button", name="Stop the producer").click()
+
+
+def drawn(page: Page, chart: str) -> tuple[list[int], list[float | None]]:
+    """Returns the times and the values of the first line, as the chart library has them."""
+    script = "canvas => { const { data } = Chart.getChart(canvas); return [data.labels, data.datasets[0].data]; }"
+    times_ms, values = page.locator(f"[data-chart={chart}] canvas").evaluate(script)
+    return times_ms, values
+
+
+def test_charts_show_what_was_written_and_follow_the_lag(page: Page, cluster: StandingCluster) -> None:
+    servers, home, partition = cluster.layout.bootstrap_servers, page.url.rstrip("/"), TopicPartition("clicks", 0)
+    with Admin(bootstrap_servers=servers) as admin, Producer(bootstrap_servers=servers) as producer:
+        admin.create_topics([NewTopic("clicks", 1, 3)])
+        page.goto(f"{home}/topics/clicks")
+        written = page.locator("[data-chart=records]")
+        expect(written).to_contain_text("No values yet")
+        admin.ensure_queue("indexers", topics=["clicks"], delays=False)
+        admin.alter_consumer_group_offsets("reports/eu", {partition: 0})
+        expect(written.locator("li")).to_have_text("Written 0/s")
+        expect(written.get_by_text("No values yet")).to_be_hidden()
+        for _ in range(500):
+            producer.send("clicks", os.urandom(1000))
+        producer.flush()
+        expect(written.locator("li")).to_have_text(re.compile("Written [1-9]"))
+        admin.delete_records({partition: 100})
+        expect(written.locator("li")).to_have_text("Written 0/s")
+        for chart, expected in (("records", 500), ("bytes", 500_000)):
+            times_ms, rates = drawn(page, chart)
+            area = sum((rate or 0) * (b - a) / 1000 for (a, b), rate in zip(pairwise(times_ms), rates[1:], strict=True))
+            assert rates[0] is None and area == pytest.approx(expected, rel=0.2)
+        expect(written.get_by_role("img")).to_have_accessible_name(re.compile(r"Written: now 0/s, at most [1-9]"))
+        written.get_by_role("img").hover(position={"x": 500, "y": 50})
+        page.wait_for_function("() => Chart.getChart(document.querySelector('canvas')).tooltip.title?.length")
+
+        page.goto(f"{home}/groups/reports%2Feu")
+        expect(page.locator("[data-chart=lag] li")).to_have_text("Lag 500")
+        admin.alter_consumer_group_offsets("reports/eu", {partition: 380})
+        expect(page.locator("[data-chart=lag] li")).to_have_text("Lag 120")
+        page.goto(f"{home}/queues/indexers")
+        expect(page.locator("[data-chart=lag] li")).to_have_text("Lag 400")
+        page.get_by_role("link", name="Charts").click()
+        expect(page.locator("[data-chart=groups]")).to_contain_text("reports/eu 120")
+        expect(page.locator("[data-chart=queues]")).to_contain_text("indexers 400")
+
+        page.set_viewport_size(NARROW)  # type: ignore[arg-type]
+        page.wait_for_function("() => [...document.querySelectorAll('canvas')].every((it) => it.width < innerWidth)")
+        assert page.evaluate("document.documentElement.scrollWidth") <= NARROW["width"]
+        page.emulate_media(color_scheme="dark")
+        color = "Chart.getChart(document.querySelector('canvas')).options.scales.y.ticks.color"
+        wait_for(lambda: brightness(page.evaluate(color)) > 150)
+        admin.delete_consumer_groups(["reports/eu", "indexers"])
+        admin.delete_topics(["clicks", "dlq.indexers"])
+
+
+@pytest.mark.skipif(not PICTURES, reason="it only takes a picture, which needs two minutes of traffic")
+@pytest.mark.timeout(300)
+def test_the_picture_of_the_charts(page: Page, cluster: StandingCluster) -> None:
+    servers, topics = cluster.layout.bootstrap_servers, ("page-views", "checkouts", "uploads")
+    with ExitStack() as stack:
+        admin = stack.enter_context(Admin(bootstrap_servers=servers))
+        admin.create_topics([NewTopic(name, 1, 3) for name in topics])
+        admin.ensure_queue("thumbnails", topics=["uploads"], delays=False)
+        producer = stack.enter_context(Producer(bootstrap_servers=servers))
+        settings: dict[str, Any] = {"bootstrap_servers": servers, "auto_offset_reset": "earliest"}
+        analytics = stack.enter_context(Consumer("page-views", group_id="analytics", **settings))
+        shipping = stack.enter_context(Consumer("checkouts", group_id="shipping", **settings))
+        jobs = stack.enter_context(ShareConsumer("uploads", bootstrap_servers=servers, group_id="thumbnails"))
+        began = time.monotonic()
+        while (now := time.monotonic() - began) < 125:
+            sale = math.exp(-(((now - 60) / 14) ** 2))
+            rates = (
+                330 + 90 * math.sin(now / 6) + 420 * sale,
+                110 + 40 * math.sin(now / 9) + 190 * sale,
+                25 + 70 * sale,
+            )
+            for name, rate in zip(topics, rates, strict=True):
+                for _ in range(round(rate / 2 * random.uniform(0.6, 1.4))):
+                    producer.send(name, os.urandom(400))
+            for consumer, capacity in ((analytics, 270), (shipping, 95)):
+                consumer.poll(timeout_ms=50, max_records=capacity)
+                consumer.commit()
+            for _ in range(24):
+                if job := jobs.poll(timeout_ms=5):
+                    job.accept()
+            time.sleep(max(0.0, began + now + 0.5 - time.monotonic()))
+        page.get_by_role("link", name="Charts").click()
+        expect(page.locator("[data-chart=queues]")).to_contain_text("thumbnails")
+        picture(page, "charts")
+        page.goto(page.url.replace("/charts", "/topics/checkouts"))
+        expect(page.locator("[data-chart=bytes]")).to_contain_text("Read")
+        picture(page, "topic")
+    with Admin(bootstrap_servers=servers) as admin:
+        admin.delete_consumer_groups(["analytics", "shipping", "thumbnails"])
+        admin.delete_topics([*topics, "dlq.thumbnails"])
 
 
 def test_an_operator_aborts_a_transaction(page: Page, cluster: StandingCluster) -> None:

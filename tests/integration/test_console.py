@@ -316,7 +316,7 @@ def test_visitors_of_a_secure_cluster_log_in_with_their_own_rights() -> None:
                 assert "1 found in 1 record." in (await client.get("/topics/letters/messages")).text
                 for page in ("/topics/secrets", "/clients"):
                     assert (await client.get(page)).status_code == 403
-                assert [label for label, _ in (await charts_of(client))["records"]] == ["All topics", "letters"]
+                assert list(await charts_of(client, "topic=letters")) == ["records", "bytes"]
                 assert not (await client.get("/charts/lines.json?topic=secrets")).json()["charts"]
                 (token, *_) = re.findall(r'name="token" value="([^"]+)"', (await client.get("/learn")).text)
                 assert (await client.post("/logout", data={"token": token})).url.path == "/login"
