@@ -4,7 +4,7 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 
 .PHONY: help dev cluster-up cluster-down cluster-status cluster-clean demo-failover
-.PHONY: test test-all check simulate chaos bench proto docs wheels clean
+.PHONY: test test-all check simulate chaos bench proto docs site wheels clean
 
 # Keep bytecode even where the environment says not to. Otherwise every node, command and test would compile its modules again.
 export PYTHONDONTWRITEBYTECODE =
@@ -190,12 +190,15 @@ MKDOCS = PATH="$(abspath $(BIN)):$$PATH" MERMAID_SCRIPT=$(MERMAID) NO_MKDOCS_2_W
 $(MERMAID): | $(BIN)/python
 	@if command -v npm >/dev/null; then cd $(VENV) && packed=$$(npm pack --loglevel error mermaid@$(MERMAID_VERSION)) && \
 	  tar -xzOf $$packed package/dist/mermaid.min.js > mermaid.part && mv mermaid.part $(notdir $@) && rm $$packed; \
-	else echo "There is no npm to get Mermaid, so pages with a diagram will load it from unpkg.com."; fi
+	else echo "There is no npm to get Mermaid, so the site will show the text of its diagrams."; fi
 
 docs: $(VENV)/.docs $(MERMAID)  ## update the generated pages, and build the site in build/site; SERVE=1 shows it at http://127.0.0.1:8000 while you write
 	$(BIN)/python docs/write_compatibility.py
 	$(BIN)/python docs/write_configuration.py
 	$(MKDOCS) $(if $(SERVE),serve --no-strict --livereload,build)
+
+site: $(VENV)/.docs $(MERMAID)  ## only build the site; SITE=FOLDER says where
+	$(MKDOCS) build $(if $(SITE),--site-dir $(SITE))
 
 clean:  ## remove build products and .venv
 	rm -rf $(VENV) .types _version.py build dist *.egg-info

@@ -19,7 +19,7 @@ theme:
   name: material
   font: false  # no requests to Google
   icon: { logo: material/terrain }
-  features: [navigation.tabs, navigation.tabs.sticky, navigation.sections, navigation.footer, content.code.copy, toc.follow]
+  features: [navigation.tabs, navigation.tabs.sticky, navigation.sections, navigation.prune, navigation.footer, content.code.copy, toc.follow]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -32,7 +32,7 @@ theme:
 
 markdown_extensions:
   - attr_list
-  - pymdownx.highlight
+  - pymdownx.highlight: { line_spans: __span }  # site/style.css marks the lines that wrap
   - pymdownx.superfences:
       custom_fences:
         - { name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format "" }
@@ -51,7 +51,6 @@ plugins:
           options:
             extensions: [docs/site/docstrings.py]
             docstring_style: null
-            heading_level: 3
             inherited_members: true
             members_order: alphabetical
             group_by_category: false
@@ -118,19 +117,22 @@ nav:
           - security/access.md
           - security/memory.md
   - Reference:
-      - reference/commands.md
-      - reference/sdk.md
-      - reference/tables.md
-      - reference/test-kit.md
-      - reference/compatibility.md
-      - reference/registry-api.md
-      - reference/schema-compatibility.md
-      - reference/configuration.md
-      - reference/kafka-settings.md
-      - reference/access-by-request.md
-      - reference/clients-under-faults.md
-      - reference/platforms.md
-      - reference/builds.md
+      - Commands and API:  # docs/site/hooks.py adds the generated pages below each of these
+          - reference/commands.md
+          - reference/sdk.md
+          - reference/tables.md
+          - reference/test-kit.md
+          - reference/registry-api.md
+      - Settings:
+          - reference/configuration.md
+          - reference/kafka-settings.md
+          - reference/access-by-request.md
+      - Compatibility:
+          - reference/compatibility.md
+          - reference/schema-compatibility.md
+          - reference/clients-under-faults.md
+          - reference/platforms.md
+          - reference/builds.md
       - Changelog: repository/CHANGELOG.md
   - Explanation:
       - internals/architecture.md

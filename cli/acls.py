@@ -135,10 +135,7 @@ def add_acls(
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
-    """Allow or deny something.
-
-    For example: klamm acls add --allow-principal User:shop --producer --topic orders
-    """
+    """Allow or deny something."""
     chosen = resources(topic, group, cluster or idempotent, transactional_id)
     new = entries(
         chosen,

@@ -64,7 +64,7 @@ def check(
     """Search for the fault that makes a test fail.
 
     The test runs again and again, and finds an empty cluster at $KAFKA_BOOTSTRAP_SERVERS. The exit code is 3 if a run
-    has failed. For example: klamm check -- go test -count=1 ./...
+    has failed.
     """
     from ..testing.explorer.command_runner import CommandRunner
     from ..testing.kit import Kit  # imported here, because it imports grpc

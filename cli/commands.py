@@ -20,6 +20,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from ..deploy.machine.errors import DeployError
+from .examples import add_examples
 from .terminal.output import PROFILE
 from .terminal.plain_text import convert_on_demand
 from .terminal.suggestions import naming_cluster, with_cluster
@@ -92,7 +93,9 @@ class LazyCommand(TyperCommand):
             parent.add_typer(target, name=self.name, help=self.help)
         else:
             parent.command(self.name)(target)
-        return typer.main.get_group(parent).commands[str(self.name)]
+        command = typer.main.get_group(parent).commands[str(self.name)]
+        add_examples(command)
+        return command
 
 
 class Commands(TyperGroup):

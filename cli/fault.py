@@ -108,10 +108,7 @@ def add_fault(
     folder: Folder = FOLDER,
     as_json: Json = False,
 ) -> None:
-    """Add a fault: choose the requests, and one action.
-
-    For example: klamm fault add Produce --topic invoices --nth 2 --lose-response
-    """
+    """Add a fault: choose the requests, and one action."""
     rule = _rule_of(locals())
     if rule.action.needs_program:
         fail(_NO_PROGRAM, code=2)

@@ -88,8 +88,6 @@ def set_quotas(
 
     A user, a client id, or both together can have producer_byte_rate, consumer_byte_rate, request_percentage and
     controller_mutation_rate. An address can have connection_creation_rate.
-
-    For example: klamm quotas set --user shop producer_byte_rate=10MB
     """
     from ..client.admin.security import ClientQuota
 

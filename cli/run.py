@@ -55,7 +55,7 @@ def run(
     """Run a program beside a new test cluster.
 
     The program finds the cluster at $KAFKA_BOOTSTRAP_SERVERS. When it ends, the cluster is deleted, and the exit code
-    is that of the program. For example: klamm run --kafka-port 9092 -- go test ./...
+    is that of the program.
     """
     check_operating_system()
     try:

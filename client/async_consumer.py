@@ -23,7 +23,20 @@ from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMe
 
 
 class AsyncConsumer(ConsumerBase):
-    """A consumer for asyncio. It can be created anywhere, and is started and used on one event loop."""
+    """A consumer for asyncio. It can be created anywhere, and is started and used on one event loop.
+
+    Example:
+
+        import asyncio
+        from klamm.client import AsyncConsumer
+
+        async def main():
+            async with AsyncConsumer("orders", auto_offset_reset="earliest") as consumer:
+                record = await consumer.getone()
+                print(record.key, record.value)
+
+        asyncio.run(main())
+    """
 
     def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""

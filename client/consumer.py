@@ -51,6 +51,20 @@ class Consumer(ConsumerBase):
     has their defaults.
 
     `Consumer("topic")` reads all partitions of the topic. Iteration never ends unless `consumer_timeout_ms` is set.
+
+    Example:
+
+        from klamm.client import Consumer
+
+        with Consumer(
+            "orders",
+            bootstrap_servers="localhost:9192",
+            group_id="shipping",
+            auto_offset_reset="earliest",
+            consumer_timeout_ms=5000,
+        ) as consumer:
+            for record in consumer:
+                print(record.key, record.value)
     """
 
     def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments]) -> None:

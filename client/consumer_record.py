@@ -17,6 +17,15 @@ class ConsumerRecord:
     `leader_epoch` is that of its batch. `timestamp_type` is 0 if the producer has set the time (CreateTime), 1 if the
     broker has (LogAppendTime), and -1 if that is unknown. A size is -1 if the record has no such part. `checksum` is
     always None.
+
+    Example:
+
+        from klamm.client import Consumer
+
+        with Consumer("orders", auto_offset_reset="earliest") as consumer:
+            record = next(consumer)
+            print(record.topic, record.partition, record.offset, record.timestamp)
+            print(record.key, record.value, dict(record.headers))
     """
 
     _fields: ClassVar[tuple[str, ...]] = _FIELDS

@@ -48,6 +48,14 @@ class Producer(TransactionMethods):
     A signal handler or a finalizer (`__del__`) can interrupt `send` while it holds a lock that the background thread
     needs. If such code calls the client, it gets an IllegalStateError instead of waiting forever. Let it set a flag or
     raise SystemExit instead.
+
+    Example:
+
+        from klamm.client import Producer
+
+        with Producer(bootstrap_servers="localhost:9192") as producer:
+            sent = producer.send("orders", b"tea", key=b"ann").get()
+            print(sent.partition, sent.offset)
     """
 
     def __init__(self, **arguments: Unpack[ProducerArguments]) -> None:
@@ -218,6 +226,18 @@ class Producer(TransactionMethods):
 class AsyncProducer(AsyncTransactionMethods):
     """A producer for asyncio. It can be created anywhere, and is started and used on one event loop. Its names follow
     aiokafka.
+
+    Example:
+
+        import asyncio
+        from klamm.client import AsyncProducer
+
+        async def main():
+            async with AsyncProducer(bootstrap_servers="localhost:9192") as producer:
+                sent = await producer.send_and_wait("orders", b"tea", key=b"ann")
+                print(sent.partition, sent.offset)
+
+        asyncio.run(main())
     """
 
     def __init__(self, **arguments: Unpack[ProducerArguments]) -> None:

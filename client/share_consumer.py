@@ -82,6 +82,20 @@ class ShareConsumer(_ShareConsumerBase):
 
     `for job in consumer` waits for jobs until `stop_taking`, `close` or `consumer_timeout_ms` ends it. Several threads
     may do so at once.
+
+    Example:
+
+        from klamm.client import Admin, Producer, ShareConsumer
+
+        with Admin() as admin, Producer() as producer:
+            admin.ensure_queue("mailers", topics=["mails"])
+            producer.send("mails", b"welcome Ann")
+
+        with ShareConsumer("mails", group_id="mailers") as worker:
+            for job in worker:
+                with job:  # accepts the job, or releases it after an exception
+                    print(job.value)
+                worker.stop_taking()  # a real worker would go on
     """
 
     def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments]) -> None:
@@ -191,6 +205,20 @@ class AsyncShareConsumer(_ShareConsumerBase):
     """A `ShareConsumer` for asyncio. Several tasks may loop over it at once, with `async for`.
 
     Its connection is in a background thread, so locks are renewed even while a job blocks the event loop.
+
+    Example:
+
+        import asyncio
+        from klamm.client import AsyncShareConsumer
+
+        async def main():
+            async with AsyncShareConsumer("mails", group_id="mailers") as worker:
+                async for job in worker:
+                    async with job:
+                        print(job.value)
+                    worker.stop_taking()  # a real worker would go on
+
+        asyncio.run(main())
     """
 
     def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments]) -> None:

@@ -87,10 +87,18 @@ class ConsumerRebalanceListener:
     continue. Exceptions that they raise come out of that call after the step is complete. With an AsyncConsumer they
     can be coroutine functions; a plain function would block the event loop, including the heartbeats.
 
-        class Flusher(ConsumerRebalanceListener):
+    Example:
+
+        from klamm.client import Consumer, ConsumerRebalanceListener
+
+        class Committer(ConsumerRebalanceListener):
             def on_partitions_revoked(self, revoked):
-                write_out(revoked)
+                print("giving up", revoked)
                 consumer.commit()
+
+        with Consumer(group_id="shipping", auto_offset_reset="earliest") as consumer:
+            consumer.subscribe(["orders"], listener=Committer())
+            print(next(consumer).value)
     """
 
     def on_partitions_revoked(self, revoked: set[TopicPartition]) -> Any:

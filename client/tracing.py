@@ -6,6 +6,16 @@ change. They are all in this module.
 
 It needs the package opentelemetry-api (`pip install 'klamm[otel]'`), which does nothing unless your program sets up an
 SDK and an exporter.
+
+Example:
+
+    from klamm.client.tracing import Consumer, Producer
+
+    with Producer() as producer:
+        producer.send("orders", b"tea")  # in a span of its own
+
+    with Consumer("orders", auto_offset_reset="earliest") as consumer:
+        print(next(consumer).value)
 """
 
 from __future__ import annotations

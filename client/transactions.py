@@ -385,6 +385,16 @@ class TransactionMethods:
         itself. If the transaction is aborted, the consumer goes back and reads the same records again. If the reason is
         a rebalance of the consumer's group, the block ends without an error, because the loop has to do nothing else.
 
+        Example:
+
+            from klamm.client import Producer
+
+            with Producer(transactional_id="shop-1") as producer:
+                producer.init_transactions()
+                with producer.transaction():
+                    producer.send("orders", b"tea")
+                    producer.send("orders", b"milk")
+
         :raises TransactionAbortedError: the transaction was aborted, and the block can be repeated
         :raises ProducerFencedError: another producer with this `transactional_id` has taken over; stop
         :raises KafkaTimeoutError: the brokers do not answer

@@ -54,6 +54,17 @@ class LocalCluster:
 
     Methods accept 2 or "broker-2" for a broker, "controller-1" for a controller, and "registry-1" for an instance of
     the schema registry.
+
+    Example:
+
+        from klamm.client import Producer
+        from klamm.testing import LocalCluster
+
+        with LocalCluster(brokers=3, controllers=1) as cluster:
+            with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+                producer.send("orders", b"tea", partition=0).get()
+                cluster.kill(cluster.leader_of("orders"))
+                producer.send("orders", b"milk", partition=0).get()
     """
 
     def __init__(

@@ -147,7 +147,21 @@ class Action:
 
 @dataclass(frozen=True, slots=True)
 class FaultRule:
-    """A fault. `klamm.on(...)` makes the selector, and the method that is called on it makes the action."""
+    """A fault. `klamm.on(...)` makes the selector, and the method that is called on it makes the action.
+
+    Example:
+
+        from klamm.client import Producer
+        from klamm.testing import Action, FaultRule, Selector
+
+        def test_a_fault_as_a_value(klamm):
+            klamm.topic("invoices")
+            rule = FaultRule(Selector(api="Produce"), Action(kind="lose_response"))
+            fault = klamm.add_fault(rule)
+            with Producer() as producer:
+                producer.send("invoices", b"1").get()
+            assert fault.hits == 1
+    """
 
     selector: Selector
     action: Action

@@ -54,7 +54,19 @@ class SeenPartition:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeenRequest:
-    """One request of a client, through Kafka's protocol or gRPC, or to the schema registry."""
+    """One request of a client, through Kafka's protocol or gRPC, or to the schema registry.
+
+    Example:
+
+        from klamm.client import Producer
+
+        def test_one_request_is_enough(klamm):
+            klamm.topic("invoices")
+            with Producer(client_id="shop") as producer:
+                producer.send("invoices", b"1").get()
+            [request] = klamm.requests("Produce", client="shop")
+            print(request.broker, request.api)
+    """
 
     began: float
     """When the broker read it, in seconds of a monotonic clock that all brokers of the cluster share."""

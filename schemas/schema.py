@@ -30,7 +30,19 @@ class InvalidSchemaError(ValueError):
 
 
 class InvalidRecordError(ValueError):
-    """A record does not fit its schema. The message names the field, and quotes no value, which may be secret."""
+    """A record does not fit its schema. The message names the field, and quotes no value, which may be secret.
+
+    Example:
+
+        import pyarrow
+        from klamm.tables import InvalidRecordError, scan
+
+        wrong = pyarrow.schema({"item": pyarrow.int64()})  # the items are strings
+        try:
+            scan("orders", schema=wrong).reader().read_all()
+        except InvalidRecordError as error:
+            print(error)
+    """
 
 
 class Reference(NamedTuple):

@@ -21,7 +21,15 @@ _LOGIN_ADVICE = "pass registry_url together with the cluster's login, or as http
 
 
 class ConnectionArguments(CommonArguments, total=False):
-    """The arguments that `scan`, `write` and `sink` share: those of the SDK's clients, and these two."""
+    """The arguments that `scan`, `write` and `sink` share: those of the SDK's clients, and these two.
+
+    Example:
+
+        from klamm.tables import scan
+
+        orders = scan("orders", bootstrap_servers="localhost:9192")
+        print(orders.schema.names)
+    """
 
     kafka: Mapping[str, Any] | None
     """The settings of confluent-kafka, to use Apache Kafka or any other broker through that library."""

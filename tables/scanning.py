@@ -40,6 +40,14 @@ def scan(
 ) -> Scan:
     """Fixes a range of committed records and their columns, as in `polars.DataFrame(scan("orders"))`.
 
+    Example:
+
+        import polars
+        from klamm.tables import scan
+
+        orders = polars.DataFrame(scan("orders"))
+        print(orders.group_by("item").len())
+
     :param offset: as for `klamm consume --offset`, such as "-100" or "@-1h". It ends at the records that exist now
     :param partitions: their numbers; None for all
     :param latest: only the last record of each key in each partition, and none for a key that was deleted
@@ -98,6 +106,15 @@ class Scan:
     """The result of `scan`. It holds no records and no connection, so it can be read many times, and pickled.
 
     Reading raises `InvalidRecordError` for a bad record, and `OffsetOutOfRangeError` if records were deleted since.
+
+    Example:
+
+        from klamm.tables import scan
+
+        orders = scan("orders")
+        print(orders.schema.names)
+        for batch in orders.reader():  # for a topic that does not fit in memory
+            print(batch.num_rows)
     """
 
     topic: str

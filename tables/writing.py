@@ -53,6 +53,14 @@ def write(
 ) -> int:
     """Writes one record for each row, and returns their number once all are acknowledged. See docs/use/dataframes.md.
 
+    Example:
+
+        import polars
+        from klamm.tables import write
+
+        prices = polars.DataFrame({"item": ["tea", "milk"], "cents": [350, 120]})
+        print(write("prices", prices, key="item"), "records written")
+
     :param frame: anything with `__arrow_c_stream__`, such as a frame of polars or pandas, a query of DuckDB, or a scan
     :param key: the column with the keys, or a list of columns for keys with fields. They also stay in the value.
     :param format: for a subject that does not exist yet. The default is Avro, or plain JSON if no registry is known.

@@ -15,7 +15,20 @@ if TYPE_CHECKING:
 
 
 class Bucket(Generic[Added]):
-    """The bucket of a test cluster. Each fault ends with `remove()`, its `with` block or the test."""
+    """The bucket of a test cluster. Each fault ends with `remove()`, its `with` block or the test.
+
+    Example:
+
+        import pytest
+
+        @pytest.mark.klamm(bucket=True)
+        def test_writes_go_on_while_the_bucket_is_down(klamm):
+            events = klamm.topic("events")
+            events.move_to_bucket()
+            with klamm.bucket.down().optional():
+                events.seed(["click"])
+            assert len(events.records()) == 1
+    """
 
     def __init__(self, cluster: LocalCluster, add: Callable[[FaultRule], Added]) -> None:
         self.url = bucket_url(cluster)

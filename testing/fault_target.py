@@ -20,6 +20,17 @@ class FaultTarget(Generic[Added]):
     """What `Kit.on` returns. Each method adds a `Fault` and returns it. It is in force on all brokers by then.
 
     The methods raise ValueError for a fault that could never fire, or that Kafka never shows.
+
+    Example:
+
+        from klamm.client import Producer
+
+        def test_the_producer_retries(klamm):
+            invoices = klamm.topic("invoices")
+            klamm.on("Produce", topic="invoices", times=2).error("NOT_ENOUGH_REPLICAS")
+            with Producer() as producer:
+                producer.send("invoices", b"1").get()
+            assert len(invoices.records()) == 1
     """
 
     def __init__(self, selector: Selector, add: _Add[Added]) -> None:

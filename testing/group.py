@@ -26,7 +26,19 @@ _COMMIT_GAP_SECONDS: Final = 0.025
 
 
 class Group:
-    """A consumer group, which need not exist yet. `klamm.group(name)` returns it."""
+    """A consumer group, which need not exist yet. `klamm.group(name)` returns it.
+
+    Example:
+
+        from klamm.client import Consumer
+
+        def test_the_consumer_commits(klamm):
+            klamm.topic("parcels", partitions=1).seed(["lamp"])
+            with Consumer("parcels", group_id="post", auto_offset_reset="earliest") as post:
+                next(post)
+            klamm.group("post").wait_caught_up("parcels")
+            assert klamm.group("post").committed() == {("parcels", 0): 1}
+    """
 
     def __init__(self, client: KitClient, name: str) -> None:
         if not isinstance(name, str) or not name:

@@ -42,7 +42,20 @@ class DeadLetter:
 
 
 class Queue:
-    """A share group. `klamm.queue(name, topic)` returns it."""
+    """A share group. `klamm.queue(name, topic)` returns it.
+
+    Example:
+
+        from klamm.client import ShareConsumer
+
+        def test_a_rejected_job_becomes_a_dead_letter(klamm):
+            queue = klamm.queue("printers", "labels")
+            queue.send("no address")
+            with ShareConsumer("labels", group_id="printers") as worker:
+                worker.poll(timeout_ms=30_000).reject("cannot print it")
+            queue.wait_drained()
+            assert [dead.record.text for dead in queue.dead_letters()] == ["no address"]
+    """
 
     def __init__(self, client: KitClient, name: str) -> None:
         self._group = Group(client, name)

@@ -58,7 +58,19 @@ TEST_SETTINGS: Final[Mapping[str, object]] = {
 
 
 class Kit(Assertions):
-    """A cluster for tests. Without pytest, write `with Kit() as klamm:`."""
+    """A cluster for tests. Without pytest, write `with Kit() as klamm:`.
+
+    Example:
+
+        from klamm.client import Producer
+
+        def test_a_lost_response_causes_no_duplicate(klamm):
+            invoices = klamm.topic("invoices")
+            klamm.on("Produce", topic="invoices").lose_response()
+            with Producer(bootstrap_servers=klamm.grpc_bootstrap_servers) as producer:
+                producer.send("invoices", b"1").get()
+            klamm.assert_exactly_once(["1"], invoices, result=lambda record: record.text)
+    """
 
     def __init__(
         self,
@@ -491,7 +503,19 @@ class Kit(Assertions):
 
 
 class AsyncKit(Twin[Kit]):
-    """The calls of `Kit` that wait, for async code. They never block the event loop."""
+    """The calls of `Kit` that wait, for async code. They never block the event loop.
+
+    Example:
+
+        from klamm.client import AsyncProducer
+
+        # pytest needs a plugin for async tests, such as pytest-asyncio.
+        async def test_a_record_is_stored(klamm):
+            invoices = await klamm.aio.topic("invoices")
+            async with AsyncProducer() as producer:
+                await producer.send("invoices", b"1")
+            assert len(await invoices.wait_for(1)) == 1
+    """
 
     def __init__(self, kit: Kit) -> None:
         super().__init__(lambda: kit)

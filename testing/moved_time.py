@@ -22,7 +22,16 @@ Results = Mapping[int, Mapping[str, Any]]
 
 
 class MovedTime:
-    """The time of a test cluster, available as `klamm.time`."""
+    """The time of a test cluster, available as `klamm.time`.
+
+    Example:
+
+        def test_old_records_are_deleted(klamm):
+            visits = klamm.topic("visits", settings={"retention.ms": 86_400_000})
+            visits.seed(["home"])
+            klamm.time.advance(days=2)
+            assert visits.records() == []
+    """
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._cluster = cluster

@@ -31,7 +31,16 @@ class ProgramError(DeployError):
 
 
 class Program:
-    """A program that `klamm.run` has started. It ends with the test, together with the processes that it starts."""
+    """A program that `klamm.run` has started. It ends with the test, together with the processes that it starts.
+
+    Example:
+
+        def test_the_program_writes_a_record(klamm):
+            invoices = klamm.topic("invoices")
+            program = klamm.run(["sh", "-c", "echo paid | klamm produce invoices"])
+            assert program.wait() == 0
+            assert [record.text for record in invoices.records()] == ["paid"]
+    """
 
     def __init__(
         self,

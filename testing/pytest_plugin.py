@@ -1,9 +1,5 @@
 """The pytest fixtures that are available in every project that installs klamm. docs/testing/index.md describes them.
 
-    def test_invoices(klamm):
-        klamm.topic("orders").seed([{"id": 1}])
-        klamm.group("billing").wait_caught_up()
-
 * `klamm`: a `Kit` whose cluster the tests share. It is healed and cleaned after each test
 * `klamm_cluster`: the `LocalCluster` of `klamm`
 * `klamm_session`: the shared kit, for fixtures that live longer than a test
@@ -11,6 +7,16 @@
 The mark `klamm` gives a test another cluster.
 
 Every pytest session imports this module, on Windows too. So it imports what a cluster needs only when one is started.
+
+Example:
+
+    import pytest
+
+    @pytest.mark.klamm(brokers=3)
+    def test_a_record_is_stored(klamm):
+        invoices = klamm.topic("invoices")
+        invoices.seed([{"id": 1}])
+        assert [record.json for record in invoices.records()] == [{"id": 1}]
 """
 
 from __future__ import annotations

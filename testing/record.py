@@ -19,7 +19,14 @@ Decode: TypeAlias = Callable[["Record", Literal["key", "value"]], Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
-    """A record of a topic."""
+    """A record of a topic.
+
+    Example:
+
+        def test_a_record_has_its_key_and_value(klamm):
+            [record] = klamm.topic("invoices").seed([{"id": 1}], key="ann")
+            assert (record.key, record.json) == (b"ann", {"id": 1})
+    """
 
     topic: str
     partition: int

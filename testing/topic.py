@@ -26,7 +26,16 @@ IsolationLevel = Literal["read_committed", "read_uncommitted"]
 
 
 class Topic:
-    """A topic of the cluster. `klamm.topic(name)` returns it."""
+    """A topic of the cluster. `klamm.topic(name)` returns it.
+
+    Example:
+
+        def test_records_survive_a_change_of_leader(klamm):
+            invoices = klamm.topic("invoices", partitions=1)
+            invoices.seed([{"id": 1}, {"id": 2}])
+            invoices.move_leader()
+            assert [record.json["id"] for record in invoices.wait_for(2)] == [1, 2]
+    """
 
     def __init__(self, client: KitClient, name: str) -> None:
         self._client = client

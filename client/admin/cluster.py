@@ -78,7 +78,19 @@ class AsyncAdmin(
     AsyncConnectionAdmin,
     AsyncTrafficAdmin,
 ):
-    """The admin client for asyncio. It is bound to the event loop that first uses it."""
+    """The admin client for asyncio. It is bound to the event loop that first uses it.
+
+    Example:
+
+        import asyncio
+        from klamm.client import AsyncAdmin
+
+        async def main():
+            async with AsyncAdmin(bootstrap_servers="localhost:9192") as admin:
+                print(await admin.list_topics())
+
+        asyncio.run(main())
+    """
 
     def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
@@ -94,6 +106,15 @@ class AsyncAdmin(
         self, new_topics: Iterable[NewTopic], timeout_ms: int | None = None, validate_only: bool = False
     ) -> list[CreatedTopic]:
         """Creates topics. Returns when the broker that was asked knows them.
+
+        Example:
+
+            from klamm.client import Admin, NewTopic
+
+            with Admin() as admin:
+                admin.create_topics([NewTopic("invoices", num_partitions=3)])
+                [topic] = admin.describe_topics(["invoices"])
+                print(len(topic.partitions))
 
         :raises TopicAlreadyExistsError, InvalidTopicError, InvalidReplicationFactorError, ...: for the first topic that
             failed; the others may have been created
@@ -163,6 +184,14 @@ class AsyncAdmin(
     async def describe_cluster(self, *, broker_id: int | None = None) -> ClusterInfo:
         """Returns all brokers, including fenced ones, the metadata quorum, and the problems that nodes have reported.
         With `broker_id`, as this broker sees them.
+
+        Example:
+
+            from klamm.client import Admin
+
+            with Admin() as admin:
+                for broker in admin.describe_cluster().brokers:
+                    print(broker)
         """
         response = await self._call("DescribeCluster", pb.DescribeClusterRequest(), None, broker_id)
         quorum = quorum_info(response.quorum) if response.HasField("quorum") else None
@@ -237,6 +266,15 @@ class AsyncAdmin(
         """Changes the given settings and leaves all others as they are (KIP-339). A value of None resets a setting to
         its default.
 
+        Example:
+
+            from klamm.client import Admin, ConfigResource
+
+            with Admin() as admin:
+                one_day = ConfigResource("topic", "orders", {"retention.ms": "86400000"})
+                admin.alter_configs([one_day])
+                print(admin.describe_configs([one_day]))
+
         :raises InvalidConfigurationError: a setting is unknown, or its value is not valid
         :raises InvalidRequestError: a broker's setting cannot change while it runs, or not to this value
         """
@@ -295,7 +333,16 @@ class AsyncAdmin(
     async def alter_partition_reassignments(
         self, reassignments: Mapping[Partition, Sequence[int] | None], timeout_ms: int | None = None
     ) -> None:
-        """Starts to move partitions to other brokers (KIP-455), without waiting for the end. None cancels a move."""
+        """Starts to move partitions to other brokers (KIP-455), without waiting for the end. None cancels a move.
+
+        Example:
+
+            from klamm.client import Admin
+
+            with Admin() as admin:
+                admin.alter_partition_reassignments({("orders", 0): [2, 3]})
+                print(admin.list_partition_reassignments())  # what is still moving
+        """
         command = cmd.AlterPartitionReassignmentsCommand()
         for (topic, partition), replicas in reassignments.items():
             command.partitions.append(
@@ -497,7 +544,16 @@ def _blocking(
 
 
 class Admin:
-    """The admin client for threads. Its methods are those of `AsyncAdmin`."""
+    """The admin client for threads. `AsyncAdmin` has the same methods for asyncio.
+
+    Example:
+
+        from klamm.client import Admin
+
+        with Admin(bootstrap_servers="localhost:9192") as admin:
+            admin.check_connection()
+            print(admin.list_topics())
+    """
 
     def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""

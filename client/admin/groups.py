@@ -98,7 +98,17 @@ class AsyncGroupAdmin:
     async def list_consumer_group_offsets(
         self, group_id: str, partitions: Collection[Partition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Returns the committed offsets of a group, for some partitions or all. Partitions without one are left out."""
+        """Returns the committed offsets of a group, for some partitions or all. Partitions without one are left out.
+
+        Example:
+
+            from klamm.client import Admin
+
+            with Admin() as admin:
+                offsets = admin.list_consumer_group_offsets("billing")
+                for partition, committed in offsets.items():
+                    print(partition, committed.offset)
+        """
         request = pb.OffsetFetchRequest(
             group_id=group_id, partitions=_references(partitions or ()), all_partitions=partitions is None
         )
@@ -221,6 +231,15 @@ class AsyncGroupAdmin:
 
         -3 is the record with the largest timestamp. For tiered topics, -4 is the first offset on the leader's disk, -5
         the last one in the bucket, and -6 the first one that is not uploaded.
+
+        Example:
+
+            from klamm.client import Admin, TopicPartition
+
+            partition = TopicPartition("orders", 0)
+            with Admin() as admin:
+                end = admin.list_offsets({partition: -1})[partition]
+                print("the next record gets the offset", end.offset)
 
         :param within_ms: after this time, return what is known, without the other partitions
         :raises KafkaTimeoutError: a partition has no leader, or does not exist; never with `within_ms`

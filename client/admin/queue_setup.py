@@ -61,6 +61,15 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         Many processes may call it at once. Existing topics keep their settings, and so does the group, except for
         those that an argument names. A user who may not see the group's settings only checks that the topics exist.
 
+        Example:
+
+            from klamm.client import Admin
+
+            with Admin() as admin:
+                admin.ensure_queue("printers", topics=["labels"], attempts=3)
+                for partition, progress in admin.list_share_group_offsets("printers").items():
+                    print(partition, progress.lag)
+
         :param topics: the topics with the jobs. Default: those that the queue has already, or else `name`
         :param partitions: for topics that are created. Default: the cluster's
         :param attempts: the most deliveries of a job, 1 to 100. Default: 20

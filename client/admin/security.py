@@ -89,6 +89,24 @@ class AsyncSecurityAdmin:
     async def create_acls(self, acls: Iterable[AccessControlEntry], timeout_ms: int | None = None) -> None:
         """Adds ACLs. One that exists already stays as it is.
 
+        Example:
+
+            from klamm.client import AccessControlEntry, Admin, Operation
+            from klamm.client import PatternType, Permission, ResourceType
+
+            shop_may_write = AccessControlEntry(
+                resource_type=ResourceType.TOPIC,
+                pattern_type=PatternType.LITERAL,
+                name="orders",
+                principal="User:shop",
+                host="*",
+                operation=Operation.WRITE,
+                permission=Permission.ALLOW,
+            )
+            with Admin() as admin:
+                admin.create_acls([shop_may_write])
+                print(admin.describe_acls())
+
         :raises KafkaError: for the first one that is not valid; the others may have been created
         """
         for some in _batches(acls):
@@ -126,6 +144,16 @@ class AsyncSecurityAdmin:
         timeout_ms: int | None = None,
     ) -> None:
         """Creates a user that can log in with this password, or gives it a new one. The password itself is not sent.
+
+        Example:
+
+            import secrets
+            from klamm.client import Admin
+
+            password = secrets.token_urlsafe()
+            with Admin() as admin:
+                admin.set_password("shop", password)
+                print(admin.describe_user_scram_credentials())
 
         :param mechanism: the only one to change; with any other one, the old password stays valid. By default all that
             the user has, or SCRAM-SHA-512 for a new user
@@ -220,6 +248,15 @@ class AsyncSecurityAdmin:
 
     async def alter_client_quotas(self, quotas: Iterable[ClientQuota], timeout_ms: int | None = None) -> None:
         """Sets and removes limits, and leaves all others as they are.
+
+        Example:
+
+            from klamm.client import Admin, ClientQuota
+
+            with Admin() as admin:
+                quota = ClientQuota({"user": "shop"}, {"producer_byte_rate": 10_000_000})
+                admin.alter_client_quotas([quota])
+                print(admin.describe_client_quotas())
 
         :raises KafkaError: for the first entity that is not valid; the others may have been changed
         """

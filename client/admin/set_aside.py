@@ -31,7 +31,16 @@ class AsyncSetAsideAdmin:
         raise NotImplementedError
 
     async def list_set_aside(self) -> list[SetAsideInfo]:
-        """Returns what the running brokers have set aside, oldest first, and at most 20,000 folders per broker."""
+        """Returns what the running brokers have set aside, oldest first, and at most 20,000 folders per broker.
+
+        Example:
+
+            from klamm.client import Admin
+
+            with Admin() as admin:
+                entries = admin.list_set_aside()
+                print(entries or "nothing was set aside")
+        """
         responses: dict[int, pb.ListSetAsideResponse] = await ask_every_broker(
             self._client(),
             "ListSetAside",

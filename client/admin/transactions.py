@@ -62,6 +62,15 @@ class AsyncTransactionAdmin:
     ) -> list[TransactionListing]:
         """Returns all transactional ids that pass the filters. With `duration_filter_ms`, only those whose transaction
         has been open for longer. The pattern is a regular expression of RE2 for the whole id.
+
+        Example:
+
+            from klamm.client import Admin, Producer
+
+            with Producer(transactional_id="shop-1") as producer, Admin() as admin:
+                producer.init_transactions()
+                for transaction in admin.list_transactions():
+                    print(transaction.transactional_id, transaction.state)
         """
         request = pb.ListTransactionsRequest(
             states=list(state_filters),

@@ -30,7 +30,17 @@ class AddedRecord(NamedTuple):
 
 
 class DeliveryFuture:
-    """The result of `Producer.send`. It can be used from any thread and awaited in any event loop."""
+    """The result of `Producer.send`. It can be used from any thread and awaited in any event loop.
+
+    Example:
+
+        from klamm.client import Producer
+
+        with Producer() as producer:
+            future = producer.send("orders", b"tea")
+            future.add_callback(lambda sent: print("written at", sent.offset))
+            future.add_errback(lambda error: print("failed:", error))
+    """
 
     # Create one with `delivery_future`. The class has no `__init__`, because that would double the time to create it:
     # `ProducerCore.try_send` creates one per record and sets the fields itself.

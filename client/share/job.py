@@ -32,6 +32,17 @@ class Job:
     `with job:` accepts it at the end of the block, and releases it after an exception. The exception propagates unless
     the consumer's argument `suppress` names it. A block may also choose the outcome itself. `async with` does the same.
     A job can be handed to another thread or task. One that is dropped without an outcome is released, with a warning.
+
+    Example:
+
+        from klamm.client import ShareConsumer
+
+        with ShareConsumer("mails", group_id="mailers") as worker:
+            job = worker.poll(timeout_ms=30_000)
+            if job.value:
+                job.accept().get()  # waits until the outcome is stored
+            else:
+                job.reject("the mail is empty")
     """
 
     __slots__ = ("_around", "_around_work", "_delivery", "_outcome", "_runtime", "record")

@@ -38,7 +38,20 @@ class AssignableMember:
 
 
 class Assignor:
-    """Assigns partitions to members. Derive from it for your own strategy; all members of a group must support it."""
+    """Assigns partitions to members. Derive from it for your own strategy; all members of a group must support it.
+
+    Example:
+
+        from klamm.client import Consumer, CooperativeStickyAssignor
+
+        with Consumer(
+            "orders",
+            group_id="shipping",
+            auto_offset_reset="earliest",
+            partition_assignment_strategy=[CooperativeStickyAssignor],
+        ) as consumer:
+            print(next(consumer).value, consumer.assignment())
+    """
 
     name: ClassVar[str]
     supports_cooperative: ClassVar[bool] = False

@@ -28,7 +28,22 @@ class WaitLimits:
 
 
 class Fault:
-    """A fault, active until it has used up its hits or is removed. The end of a `with` block removes it."""
+    """A fault, active until it has used up its hits or is removed. The end of a `with` block removes it.
+
+    Example:
+
+        from klamm.client import Producer
+
+        def test_a_held_record_is_not_acknowledged(klamm):
+            klamm.topic("invoices")
+            fault = klamm.on("Produce", topic="invoices").hold()
+            with Producer() as producer:
+                future = producer.send("invoices", b"1")
+                fault.wait()
+                assert not future.done()
+                fault.release()
+                future.get()
+    """
 
     def __init__(
         self, control: ControlServer, fault_id: int, rule: FaultRule, limits: WaitLimits | None = None

@@ -62,4 +62,14 @@ class ClusterStateError(DeployError):
 
 
 class WaitTimeoutError(DeployError, TimeoutError):
-    """Something did not happen in time."""
+    """Something did not happen in time.
+
+    Example:
+
+        import pytest
+        from klamm.testing import WaitTimeoutError
+
+        def test_nothing_arrives(klamm):
+            with pytest.raises(WaitTimeoutError):
+                klamm.topic("invoices").wait_for(1, timeout_s=0.5)
+    """

@@ -38,6 +38,15 @@ def wait_until(condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, 
 
     Any exception ends the wait, even a failed assertion. To wait for assertions, use `eventually`.
 
+    Example:
+
+        import threading
+        from klamm.testing import wait_until
+
+        results = []
+        threading.Thread(target=results.append, args=["done"]).start()
+        print(wait_until(lambda: results, what="the first result"))
+
     :raises WaitTimeoutError: this took too long; the message has the last result
     :raises TypeError: the condition is async, and this thread runs an event loop, which the call would block
     """

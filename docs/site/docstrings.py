@@ -5,12 +5,15 @@
 * The fields of a class are one table, and the comment behind a field describes it.
 * The arguments of a client have their defaults in `Annotated`.
 * `:raises X:` may stand anywhere in a docstring, and a class's name in backquotes is a link.
+* The indented lines after `Example:` are Python.
+* An async class only names the methods that its blocking twin describes.
 """
 
 from __future__ import annotations
 
 import re
 import sys
+import textwrap
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,7 +22,7 @@ from klamm.client import arguments
 
 sys.path.append(str(Path(__file__).parent))  # Griffe loads this file by its path
 
-from reference import documented, error_classes, with_page_links
+from reference import EXAMPLE, blocking_twin, documented, error_classes, repeated_methods, with_page_links
 
 _FIELD: Final = re.compile(r"\s*:(raises|param|returns?) ?([^:\n]*): ")
 _WRAPPERS: Final = {"_blocking": set(), "awaitable": {"async"}}
@@ -31,6 +34,7 @@ class KlammDocstrings(griffe.Extension):
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
         """Called when all modules are read."""
         objects = {path: _real(pkg[path.removeprefix("klamm.")]) for path in documented()}
+        objects = {path: each for path, each in objects.items() if not each.parent.is_class}
         self._links = {error.__name__: f"klamm.proto.errors.{error.__name__}" for error in error_classes()}
         self._links |= {each.name: path for path, each in reversed(objects.items())}
         classes = {each: documented()[path] for path, each in objects.items() if each.is_class}
@@ -41,6 +45,9 @@ class KlammDocstrings(griffe.Extension):
         for each in {*objects.values(), *members}:
             if each.docstring:
                 each.docstring.value = self._markdown(each.docstring.value)
+        for path, each in objects.items():
+            if repeated_methods(path):
+                each.docstring.value += _list_of_repeated_methods(path, each)
         # All tables first: a class may inherit its fields from another one here.
         tables = {each: _table_of_fields(each, left_out) for each, left_out in classes.items()}
         for each, (table, fields) in tables.items():
@@ -60,6 +67,7 @@ class KlammDocstrings(griffe.Extension):
             names = re.sub(r"\w+", r"`\g<0>`", name)
             label = {"raises": f"**Raises** {names}:", "param": f"{names}:"}.get(kind, "**Returns**")
             text += f"\n\n* {label} {' '.join(meaning.split())}"
+        text = EXAMPLE.sub(lambda code: f'```python title="Example"\n{textwrap.dedent(code[1])}\n```', text)
         return with_page_links(re.sub(r"`([A-Z]\w+)(\.\w+)?`", self._link, text)).lstrip("\n")
 
     def _link(self, name: re.Match[str]) -> str:
@@ -67,6 +75,16 @@ class KlammDocstrings(griffe.Extension):
             return name[0]
         # A field has no heading of its own, and so no link.
         return f'<autoref identifier="{self._links[name[1]]}{name[2] or ""}" optional>{name[0]}</autoref>'
+
+
+def _list_of_repeated_methods(path: str, owner: griffe.Class) -> str:
+    twin, text = str(blocking_twin(path)), ""
+    for is_async, words in ((True, "Await these methods, which otherwise work"), (False, "These methods work")):
+        names = [name for name in repeated_methods(path) if ("async" in owner.all_members[name].labels) == is_async]
+        if names:
+            links = ", ".join(f"[`{name}`][{twin}.{name}]" for name in names)
+            text += f"\n\n{words} as in [`{twin.rpartition('.')[2]}`][{twin}]: {links}."
+    return text
 
 
 def _real(member: Any) -> Any:

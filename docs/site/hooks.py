@@ -1,6 +1,6 @@
 """What MkDocs calls while it builds the site. The pages are written for GitHub; this adds what only the site has.
 
-* `reference.py` fills in the generated parts of the reference.
+* `reference.py` writes the pages of the reference.
 * `repository_files.py` makes links work that leave docs/.
 """
 
@@ -17,7 +17,7 @@ from mkdocs.plugins import event_priority
 from mkdocs.structure.files import File, Files, InclusionLevel
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
-from reference import expand, title_of
+from reference import expand, pages, title_of
 from repository_files import FOLDER, RepositoryFiles
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -36,7 +36,8 @@ _files = RepositoryFiles(ROOT, _addresses().get("repository", ""))
 
 @event_priority(100)
 def on_config(config: Any) -> None:
-    """Sets the addresses, and copies the source that mkdocstrings reads."""
+    """Sets the addresses, completes the navigation, and copies the source that mkdocstrings reads."""
+    config.nav = _with_generated_pages(config.nav)
     config.site_url = _addresses().get("documentation") or config.site_url
     if _files.address:
         # Not `repo_url`: with it, each visitor's browser would ask GitHub for the number of stars.
@@ -49,10 +50,22 @@ def on_config(config: Any) -> None:
     shutil.copy(ROOT / "__init__.py", package)
 
 
+def _with_generated_pages(nav: Any) -> Any:
+    """Makes a section of each overview page, such as reference/sdk.md, and the pages in the folder of that name."""
+    if isinstance(nav, list):
+        return [_with_generated_pages(entry) for entry in nav]
+    if isinstance(nav, dict):
+        return {title: _with_generated_pages(entry) for title, entry in nav.items()}
+    below = [{page.title: path} for path, page in pages().items() if path.startswith(f"{nav.removesuffix('.md')}/")]
+    return {title_of(nav): [{"Overview": nav}, *below]} if below else nav
+
+
 def on_files(files: Files, config: Any) -> None:
-    """Adds the files outside of docs/ that the site shows, and the script that draws diagrams."""
-    pages = [f"docs/{page.src_uri}" for page in files.documentation_pages()]
-    for name, content in _files.shown_for(pages).items():
+    """Adds the pages of the reference, the files outside of docs/ that the site shows, and the script for diagrams."""
+    written = [f"docs/{page.src_uri}" for page in files.documentation_pages()]
+    for name, page in pages().items():
+        files.append(File.generated(config, name, content=page.markdown))
+    for name, content in _files.shown_for(written).items():
         files.append(File.generated(config, name, content=content, inclusion=InclusionLevel.NOT_IN_NAV))
     script = os.environ.get("MERMAID_SCRIPT")
     if script and Path(script).exists():
@@ -62,6 +75,13 @@ def on_files(files: Files, config: Any) -> None:
 def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
     """Fills in the reference, and points links at the site's files."""
     name = page.file.src_uri
+    if name in pages():
+        page.meta["search"] = {"boost": 0.5}  # a guide is the better first result
+        return markdown
+    if name == "use/queues.md":
+        page.meta["search"] = {"boost": 2}  # it explains what several other pages have headings about
+    if page.title == "Overview":
+        page.meta["title"] = title_of(name)
     if name.startswith(FOLDER):
         page.meta["search"] = {"exclude": not _files.is_always_shown(name.removeprefix(FOLDER))}
         if not (ROOT / name.removeprefix(FOLDER)).exists():
@@ -72,7 +92,7 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
 
 
 def on_page_content(html: str, page: Page, files: Files, **_: Any) -> str:
-    """Without this script, the theme loads Mermaid from unpkg.com."""
+    """The theme would load Mermaid from unpkg.com. A site that is built without the script shows a diagram's text."""
     if 'class="mermaid"' in html and files.get_file_from_path(_MERMAID):
         return f'{html}<script src="{get_relative_url(_MERMAID, page.url)}"></script>'
-    return html
+    return html.replace('<pre class="mermaid">', "<pre>")

@@ -187,7 +187,18 @@ _WORDINGS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientWarning:
-    """A mistake of a client, and what to change. As a text, it is the kind, the message and the remedy."""
+    """A mistake of a client, and what to change. As a text, it is the kind, the message and the remedy.
+
+    Example:
+
+        from klamm.client import Producer
+
+        def test_weak_acks_are_noticed(klamm):
+            klamm.topic("invoices")
+            with Producer(acks=1) as producer:
+                producer.send("invoices", b"1").get()
+            assert [warning.kind for warning in klamm.warnings()] == ["weak_acks"]
+    """
 
     kind: str
     """A value of `WarningKind`. A newer broker may know further ones."""

@@ -67,6 +67,13 @@ def sink(
 
     The table has the columns of `scan`, which also describes `schema`, `prefix`, `timezone` and how to connect.
 
+    Example:
+
+        from klamm.tables.iceberg.sink import sink
+
+        progress = sink("orders", "./warehouse", until_end=True)
+        print(progress)
+
     :param catalog: a local folder, or a catalog of pyiceberg
     :param table: NAME or NAMESPACE.NAME. By default it is `default.TOPIC`, with underscores for dots and hyphens.
     :param upsert: keep only the last record of each key, and no deleted key. None: if the topic is compacted.

@@ -1,13 +1,11 @@
-"""The generated reference (docs/site/reference.py) has every public name and every command, each with a description."""
+"""The generated reference (docs/site/reference.py) has a page for every public name and every command."""
 
 from __future__ import annotations
 
 import inspect
 import pkgutil
 import re
-import runpy
 import typing
-from collections.abc import Iterator
 from typing import Any
 
 import klamm.client
@@ -15,29 +13,25 @@ import klamm.client.tracing
 import klamm.tables
 import klamm.testing
 import pytest
+from docs.reference_examples import REFERENCE, examples, methods
 from harness.repository import ROOT
 from klamm.cli.app import COMMANDS
 from klamm.testing import pytest_plugin
 
-REFERENCE = runpy.run_path(str(ROOT / "docs" / "site" / "reference.py"))
 DOCUMENTED: dict[str, list[str]] = REFERENCE["documented"]()
 
 
+PAGES: dict[str, Any] = REFERENCE["pages"]()
+
+
 def page(name: str) -> str:
-    return REFERENCE["expand"]((ROOT / "docs" / "reference" / name).read_text(encoding="utf-8"))
+    return PAGES[f"reference/{name}.md"].markdown
 
 
 def is_described(thing: Any) -> bool:
     # Dataclasses and named tuples without a docstring get their signature instead.
     text = thing.__doc__ or ""
     return bool(text) and not text.startswith(("See the module", f"{getattr(thing, '__name__', '')}(", ":raises"))
-
-
-def methods(owner: Any) -> Iterator[tuple[str, Any]]:
-    for name, member in inspect.getmembers_static(owner):
-        function = member.fget if isinstance(member, property) else getattr(member, "__func__", member)
-        if name[0] != "_" and inspect.isfunction(function) and function.__module__.startswith("klamm."):
-            yield name, function
 
 
 @pytest.mark.parametrize(
@@ -50,10 +44,38 @@ def test_each_public_name_is_in_the_reference(module: Any) -> None:
 
 
 def test_the_sdk_needs_no_import_from_an_inner_module() -> None:
-    paths = re.findall(r"<!-- api: (\S+)", (ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"))
-    assert {path.rpartition(".")[0] for path in paths} == {"klamm.client", "klamm.client.tracing"}
+    paths = [
+        path for each in REFERENCE["API_PAGES"] if each.path.startswith("sdk/") for path in REFERENCE["names_on"](each)
+    ]
+    assert {path.rpartition(".")[0] for path in paths} == {"klamm.client", "klamm.client.Admin", "klamm.client.tracing"}
     errors = REFERENCE["error_classes"]()
     assert [getattr(klamm.client.errors, error.__name__) for error in errors] == errors
+
+
+def test_each_method_of_admin_is_on_the_page_of_a_subject() -> None:
+    names = [name for name, _ in methods(klamm.client.Admin) if f"klamm.client.Admin.{name}" not in DOCUMENTED]
+    assert names == ["check_connection", "close"]
+
+
+def test_each_page_has_an_example() -> None:
+    assert [path for path in PAGES if not examples().get(path)] == []
+
+
+def test_the_examples_fit_on_a_page_and_in_a_terminal() -> None:
+    for path, found in examples().items():
+        width = 76 if "/commands/" in path else 88
+        assert [line for example in found for line in example.splitlines() if len(line) > width] == []
+
+
+def test_the_overview_pages_list_all_pages() -> None:
+    folder = ROOT / "docs" / "reference"
+    text = "".join(REFERENCE["expand"](each.read_text(encoding="utf-8")) for each in folder.glob("*.md"))
+    assert [path for path in PAGES if f"]({path.removeprefix('reference/')})" not in text] == []
+
+
+def test_an_async_class_describes_only_what_its_twin_does_not() -> None:
+    repeated = REFERENCE["repeated_methods"]("klamm.client.AsyncConsumer")
+    assert {"poll", "assign"} <= set(repeated) and not {"getone", "unsubscribe"} & set(repeated)
 
 
 def test_what_admin_methods_take_and_return_is_public() -> None:
@@ -74,7 +96,7 @@ def test_each_name_and_its_methods_have_a_docstring(path: str) -> None:
 
 
 def test_each_error_is_explained() -> None:
-    text = page("sdk.md")
+    text = page("sdk/errors")
     assert [each for each in REFERENCE["error_classes"]() if not each.__doc__ or f"`{each.__name__}`" not in text] == []
 
 
@@ -84,8 +106,9 @@ def test_commands_have_the_settings_of_the_real_command_line() -> None:
 
 
 def test_each_command_is_there_with_its_arguments_and_options() -> None:
-    sections = {section.split("\n")[0].strip("# "): section for section in page("commands.md").split("\n##")}
-    contexts = list(REFERENCE["all_commands"]())
+    text = "\n".join(page(f"commands/{command.name}") for command in COMMANDS)
+    sections = {section.split("\n")[0].strip("# "): section for section in text.split("\n#")}
+    contexts = list(REFERENCE["all_commands"]())[1:]
     assert {f"klamm {command.name}" for command in COMMANDS} | {"klamm topics create"} <= set(sections)
     undescribed = [context.command_path for context in contexts if not context.command.help]
     for context in contexts:
@@ -98,7 +121,7 @@ def test_each_command_is_there_with_its_arguments_and_options() -> None:
 
 
 def test_the_fixtures_marks_and_options_of_pytest_are_there(request: pytest.FixtureRequest) -> None:
-    text, config = page("test-kit.md"), request.config
+    text, config = page("test-kit/pytest"), request.config
     fixtures = re.findall(r"^def (klamm\w*)\(", inspect.getsource(pytest_plugin), re.MULTILINE)
     marks = [line.partition("(")[0] for line in config.getini("markers") if line.startswith("klamm")]
     options = ["--" + name.replace("_", "-") for name in vars(config.option) if name.startswith("klamm")]

@@ -81,5 +81,5 @@ def test_the_summary_of_a_command_is_the_start_of_its_help(command: LazyCommand)
 @pytest.mark.parametrize("group", ["", *(each.name for each in COMMANDS if isinstance(each.load(), Commands))])
 def test_no_description_of_a_command_is_cut(group: str) -> None:
     shown = run_klamm(*filter(None, [group]), "--help", environment={"COLUMNS": "80"}, is_known=True).stdout
-    commands = shown.partition("Commands:\n")[2].splitlines()
+    commands = shown.partition("Commands:\n")[2].partition("\n\n")[0].splitlines()
     assert commands and not [line for line in commands if line.endswith("..") or not line.endswith(".")]

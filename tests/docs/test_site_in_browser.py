@@ -1,0 +1,127 @@
+"""Every page of the site in a real browser. It needs Chromium, playwright, and what `make docs` installs.
+
+With SITE=FOLDER, it checks the site that is there, instead of building one.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import shutil
+import subprocess
+import threading
+from collections.abc import Iterator
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+from harness.repository import ROOT
+
+playwright = pytest.importorskip("playwright.sync_api")
+pytest.importorskip("mkdocs", reason="`make docs` installs it")
+
+CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
+WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
+HEIGHT_MAX = 20_000
+WHOLE_PAGES = {"reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
+"""These lists stay in one piece, so that a reader can search them with the browser."""
+FIRST_RESULTS = {"install": "install/", "fault injection": "testing/faults/", "dead letter": "use/queues/"}
+
+CUT_OFF = """() => [...document.querySelectorAll("article :is(pre, pre > code, .md-typeset__scrollwrap, table)")]
+    .filter(each => each.scrollWidth > each.clientWidth + 1).map(each => each.innerText.slice(0, 60))"""
+SCROLLS_SIDEWAYS = "() => document.documentElement.scrollWidth > document.documentElement.clientWidth"
+# The theme hides each diagram in a closed shadow root.
+OPEN_SHADOW_ROOTS = """const attach = Element.prototype.attachShadow;
+    Element.prototype.attachShadow = function () { return attach.call(this, {mode: "open"}); };"""
+DIAGRAMS_ARE_DRAWN = """() => [...document.querySelectorAll(".mermaid")]
+    .filter(each => each.shadowRoot?.querySelector("svg:not([aria-roledescription=error])")).length"""
+
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
+]
+
+
+class QuietHandler(SimpleHTTPRequestHandler):
+    def log_message(self, *_: Any) -> None:
+        pass
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    if os.environ.get("SITE"):
+        return Path(os.environ["SITE"])
+    folder = tmp_path_factory.mktemp("site")
+    command = ["make", "--assume-old=.venv/.docs", "site", f"SITE={folder}"]  # installs no package beside running tests
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return folder
+
+
+@pytest.fixture(scope="module")
+def address(site: Path) -> Iterator[str]:
+    with ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(QuietHandler, directory=site)) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}/"
+        server.shutdown()
+
+
+@pytest.fixture
+def tab() -> Iterator[Any]:
+    with playwright.sync_playwright() as driver, driver.chromium.launch(executable_path=CHROMIUM) as browser:
+        opened = browser.new_page(viewport=WIDE)
+        opened.add_init_script(OPEN_SHADOW_ROOTS)
+        yield opened
+
+
+def faults_of_page(tab: Any, name: str, html: str) -> Iterator[str]:
+    if diagrams := html.count('<pre class="mermaid">'):
+        try:
+            tab.wait_for_function(f"() => ({DIAGRAMS_ARE_DRAWN})() == {diagrams}")
+        except playwright.TimeoutError:
+            yield "a diagram is not drawn"
+    yield from (f"cut off: {text!r}" for text in tab.evaluate(CUT_OFF))
+    height = tab.evaluate("document.documentElement.scrollHeight")
+    is_file = name.startswith("repository/")  # a copy of a file that a page links to, such as tests/RULES.md
+    if height > WHOLE_PAGES.get(name, HEIGHT_MAX) and not is_file:
+        yield f"{height} pixels long"
+    for size in (WIDE, NARROW):
+        tab.set_viewport_size(size)
+        if tab.evaluate(SCROLLS_SIDEWAYS):
+            yield f"scrolls sideways at {size['width']} pixels"
+
+
+def test_every_page_fits_and_needs_no_other_host(site: Path, address: str, tab: Any) -> None:
+    faults: list[str] = []
+    tab.on("request", lambda request: request.url.startswith((address, "data:")) or faults.append(request.url))
+    tab.add_init_script("window.Worker = class extends EventTarget { postMessage() {} }")  # builds no search index
+    pages = {str(each.relative_to(site)).removesuffix("index.html"): each for each in site.rglob("index.html")}
+    assert "reference/sdk/producer/" in pages
+    assert '<pre class="mermaid">' in pages["internals/architecture/"].read_text(), "Mermaid is missing: it needs npm"
+    for name, file in sorted(pages.items()):
+        tab.set_viewport_size(WIDE)
+        tab.goto(address + name)
+        faults += (f"{name}: {fault}" for fault in faults_of_page(tab, name, file.read_text(encoding="utf-8")))
+    assert not faults, "\n".join(faults)
+
+
+def test_a_line_of_88_characters_does_not_wrap_and_code_is_copied_as_it_is(address: str, tab: Any) -> None:
+    tab.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    tab.goto(f"{address}reference/sdk/producer/")
+    block = tab.locator(".highlight", has_text="producer.init_transactions()")
+    block.locator("button[data-clipboard-target]").click()
+    assert tab.evaluate("navigator.clipboard.readText()") == block.locator("code").text_content().rstrip()
+    heights = "line => [1, 88].map(length => { line.textContent = 'x'.repeat(length); return line.offsetHeight; })"
+    short, long = block.locator("code > span").last.evaluate(heights)
+    assert long == short
+
+
+def test_a_search_finds_the_right_page_first(address: str, tab: Any) -> None:
+    first = {}
+    for words in FIRST_RESULTS:
+        tab.goto(f"{address}?q={words}")
+        link = tab.locator(".md-search-result__link").first.evaluate("link => link.href")
+        first[words] = link.removeprefix(address).partition("?")[0]
+    assert first == FIRST_RESULTS
