@@ -22,6 +22,7 @@ EXAMPLES: Final = {
     "certs": """
         klamm certs ca my-cluster
         klamm certs node 1 10.0.0.1 node-1.example.org --out node-1.pem
+        klamm certs server registry registry.example.org
         klamm certs show node-1.pem""",
     "check": "klamm check --runs 2 -- python -m pytest test_shop.py",
     "clean": """
