@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
-from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, cast
@@ -22,6 +21,7 @@ from ..client.operations.record_range import parse_time_ms
 from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of, did_you_mean
 from ..client.structs import SCHEMAS_TOPIC, NewTopic
+from ..proto.client_warnings.typos import meant_topic
 from ..proto.errors import (
     KafkaError,
     KafkaTimeoutError,
@@ -54,8 +54,6 @@ _BUFFER_BYTES = 32 * 1024 * 1024
 _TRANSACTION_TIMEOUT_MS = 300_000
 """The time allowed for all lines. If the command hangs, read_committed consumers wait this long."""
 _PROGRESS_EVERY: Final = 500
-_TYPO_RATIO: Final = 0.75
-"""Names that are this similar may be typos of each other. "tset" and "test" are, "offers" and "orders" are not."""
 
 
 class _Outcome:
@@ -372,11 +370,10 @@ def _is_confirmed_despite_typo(bootstrap_servers: str | None, topic: str, known:
     :raises UnknownTopicOrPartitionError: nobody can be asked, because standard input is not a terminal
     :raises typer.Abort: the answer is no
     """
-    names = {name.lower(): name for name in known}
-    near = get_close_matches(topic.lower(), names, n=1, cutoff=_TYPO_RATIO)
-    if not near:
+    meant = meant_topic(topic, known)
+    if meant is None:
         return False
-    missing = f"{topic!r} does not exist (did you mean {names[near[0]]!r}?)"
+    missing = f"{topic!r} does not exist (did you mean {meant!r}?)"
     if not is_interactive():
         raise UnknownTopicOrPartitionError(f"topic {missing}; nothing was written. To create it, add --create-topic")
     confirm(f"Create topic {topic}", bootstrap_servers, yes=False, details=[f"Topic {missing}."])

@@ -129,6 +129,13 @@ def test_produce_does_not_create_a_likely_typo_unasked(cluster: FakeCluster, typ
 
 
 @pytest.mark.slow
+def test_produce_creates_topics_whose_names_differ_on_purpose(cluster: FakeCluster) -> None:
+    cluster.auto_create = True
+    for name in ("orders-eu", "orders-us", "orders.dlq", "day-30", "day-31"):
+        assert klamm("produce", name, cluster=cluster, stdin=b"x\n").exit_code == 0, name
+
+
+@pytest.mark.slow
 def test_produce_creates_a_topic_on_request_even_if_the_cluster_would_not(cluster: FakeCluster) -> None:
     for _ in range(2):
         assert klamm("produce", "ordres", "--create-topic", cluster=cluster, stdin=b"x\n").exit_code == 0
