@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 from uuid import UUID
+from weakref import WeakValueDictionary
 
 from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import FormData
@@ -24,6 +26,8 @@ Result = TypeVar("Result")
 
 SECONDS_MAX: Final = 60
 """A thread cannot be cancelled, so its work ends after this time, even if the visitor has left long before."""
+_RETRYING: Final = WeakValueDictionary[str, threading.Lock]()
+"""By queue. Without it, a double click aborts a transaction, and read_uncommitted consumers get its jobs twice."""
 
 
 async def _with_letters(request: Request, work: Callable[[DeadLetters], Result]) -> Result:
@@ -84,7 +88,15 @@ def _confirmed(form: FormData) -> Selection:
 
 async def _retry(request: Request, form: FormData) -> str:
     only, skip_lost = _confirmed(form), "skip_lost" in form
-    done = await _with_letters(request, lambda letters: letters.send_back(execute=True, only=only, skip_lost=skip_lost))
+    lock = _RETRYING.setdefault(request.path_params["queue"], threading.Lock())
+
+    def send_back(letters: DeadLetters) -> SentBack:
+        with lock:
+            return letters.send_back(execute=True, only=only, skip_lost=skip_lost)
+
+    done = await _with_letters(request, send_back)
+    if not done.jobs and not done.lost:
+        return "These dead letters have been retried or discarded already."
     skipped = f" Skipped {count_of(len(done.lost), 'dead letter')}." if done.lost else ""
     return f"Sent {count_of(done.jobs, 'job')} back to the queue.{skipped}"
 

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, MagicMock
+from uuid import uuid4
 
 import httpx
 import pytest
 from harness.console_browser import browser
 from klamm.client.admin.security import ClientQuota
 from klamm.client.structs import Problem, ProblemList
+from klamm.console.pages import dead_letters
 from klamm.console.pages.repairs import repair_of
 from klamm.console.visitors import Visit, Visitors
 from klamm.controller.elections.leaderless import Reason, Wait
@@ -76,6 +79,30 @@ def test_a_repair_needs_the_name_of_the_topic_and_the_same_fault(admin: AsyncMoc
         assert post("/topics/orders/repair", **form | mistake).json()["is_error"]
     assert not post("/topics/orders/repair", **form).json()["is_error"]
     getattr(admin, method).assert_awaited_once()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("admin")
+def test_a_double_click_does_not_interrupt_a_retry(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The second producer would abort the first one's transaction, whose jobs read_uncommitted consumers get twice."""
+    both_inside, overlaps = threading.Barrier(2), []
+
+    def send_back(**_: object) -> SimpleNamespace:
+        try:
+            both_inside.wait(0.3)
+            overlaps.append(True)
+        except threading.BrokenBarrierError:
+            overlaps.append(False)
+        return SimpleNamespace(jobs=0, lost=[])
+
+    async def click_twice(client: httpx.AsyncClient, token: str) -> httpx.Response:
+        form = {"token": token, "topic_id": str(uuid4()), "offsets": "0:0:5"}
+        return (await asyncio.gather(*(client.post("/dead-letters/retry/mails", data=form) for _ in range(2))))[0]
+
+    monkeypatch.setattr(dead_letters, "Admin", MagicMock())
+    monkeypatch.setattr(dead_letters, "DeadLetters", lambda *_: SimpleNamespace(send_back=send_back))
+    ask(click_twice)
+    assert overlaps == [False, False]
 
 
 def test_a_fault_that_will_pass_has_no_button() -> None:
