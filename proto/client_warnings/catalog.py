@@ -1,6 +1,6 @@
 """Every kind of warning about a client: its name, what it says, and its remedy. Pure.
 
-docs/testing/client-warnings.md says when each is given. The test kit finds all kinds, and every broker those of
+docs/testing/client-warnings.md describes each one. The test kit finds all kinds, and every broker those of
 `IN_BROKERS`.
 """
 
