@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Self
+from typing import TYPE_CHECKING, Self
 from uuid import UUID
 
 from ....proto import broker_pb2 as pb
 from ....proto.errors import ErrorCode, KafkaError, error_for
 from ....proto.identifiers import NONE_ID, TopicPartition
 from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
-from ..positions import PartitionPosition
+
+if TYPE_CHECKING:  # the admin client needs this module, but none of the code that reads records
+    from ..positions import PartitionPosition
 
 Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 
