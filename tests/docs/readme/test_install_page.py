@@ -34,7 +34,8 @@ def release(terminal: Terminal) -> dict[str, str]:
     terminal.run("uv build --quiet --wheel --out-dir ~")
     terminal.folder = terminal.home / "project"
     terminal.folder.mkdir()
-    return {"https://example.com/klamm.git": terminal.clone.as_uri(), f"{page.CLONE}-": f"{terminal.home}/klamm-"}
+    repository = f"file://localhost{terminal.clone}"  # older versions of pip need a host
+    return {"https://example.com/klamm.git": repository, f"{page.CLONE}-": f"{terminal.home}/klamm-"}
 
 
 def test_pip_installs_from_a_clone_a_git_address_and_a_wheel(terminal: Terminal) -> None:
