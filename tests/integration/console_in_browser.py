@@ -390,6 +390,7 @@ def test_topics_show_how_fast_they_grow(page: Page) -> None:
     page.get_by_role("link", name="orders", exact=True).click()
     expect(page.locator(".rate")).to_have_text("0")
     expect(page.get_by_label("retention.ms", exact=True)).to_have_value("12 hours")
+    expect(page.get_by_text("retention.ms is 12 hours")).to_be_in_viewport()
     expect(page.get_by_label("retention.ms", exact=True)).to_be_visible()  # not among the folded ones
     expect(page.locator("[data-chart=bytes] li").first).to_have_text("Written 0 B/s")
     page.get_by_role("link", name="Live").click()
