@@ -177,7 +177,8 @@ def _fates(fates: Mapping[str, Fate]) -> str:
     for name, fate in sorted(fates.items()):
         if isinstance(fate, Refused):
             unless = f" unless it is `{'` or `'.join(fate.harmless.split())}`" if fate.harmless else ""
-            rows.append(f"| `{name}` | **refused**{unless} | {fate.advice} |")
+            advice = re.sub(r"(\w+) \(docs/([\w/-]+\.md)\)", r"[\1](../\2)", fate.advice)
+            rows.append(f"| `{name}` | **refused**{unless} | {advice} |")
         else:
             rows.append(f"| `{name}` | honoured | |" if fate is None else f"| `{name}` | no effect | {fate.reason} |")
     return "\n".join(rows) + "\n"

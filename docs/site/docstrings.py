@@ -45,6 +45,12 @@ class KlammDocstrings(griffe.Extension):
         for each in {*objects.values(), *members}:
             if each.docstring:
                 each.docstring.value = self._markdown(each.docstring.value)
+        # Its example needs Docker, so it is tested with the other samples of that page.
+        objects[
+            "klamm.testing.container.KlammContainer"
+        ].docstring.value += (
+            "\n\nThe guide to containers has [an example](../../operations/containers.md#testcontainers)."
+        )
         for path, each in objects.items():
             if repeated_methods(path):
                 each.docstring.value += _list_of_repeated_methods(path, each)

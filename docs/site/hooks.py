@@ -24,6 +24,8 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 _MERMAID: Final = "assets/javascripts/mermaid.min.js"
 _NAME_AS_LINK_TEXT: Final = re.compile(r"\[(\w+/[\w-]+\.md)\]\(")
 """Such as `[testing/faults.md](faults.md)`. Readers of the site know a page by its title."""
+_LATER_CELL: Final = re.compile(r"(?<=</td>\n)<td>.*")
+_LONG_NAME: Final = re.compile(r"<[^>]*>|([\w.,:/]{18,})")  # the first alternative skips tags
 
 
 def _addresses() -> dict[str, str]:
@@ -80,6 +82,8 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
         return markdown
     if name == "use/queues.md":
         page.meta["search"] = {"boost": 2}  # it explains what several other pages have headings about
+    if name == "reference/access-by-request.md":
+        page.meta["hide"] = ["toc"]  # its tables need the width
     if page.title == "Overview":
         page.meta["title"] = title_of(name)
     if name.startswith(FOLDER):
@@ -96,3 +100,16 @@ def on_page_content(html: str, page: Page, files: Files, **_: Any) -> str:
     if 'class="mermaid"' in html and files.get_file_from_path(_MERMAID):
         return f'{html}<script src="{get_relative_url(_MERMAID, page.url)}"></script>'
     return html.replace('<pre class="mermaid">', "<pre>")
+
+
+def on_post_page(html: str, **_: Any) -> str:
+    """Says where lines may break. The search index is made before this, and so has the whole names."""
+    html = re.sub(r"<code>(?=--[^<]{1,30}</code>)", '<code class="option">', html)
+    return _LATER_CELL.sub(lambda cell: _with_line_breaks(cell[0]), html)
+
+
+def _with_line_breaks(cell: str) -> str:
+    """A long name may break between its words, and a size such as "(30 s)" does not break."""
+    cell = cell.replace("\\|", "|")  # GitHub needs this backslash even in code
+    cell = re.sub(r"(?<=</code> )\((\d+) (\w+)\)", r"(\1&nbsp;\2)", cell)
+    return _LONG_NAME.sub(lambda name: re.sub(r"(?<=\w[._,])(?=[A-Za-z])", "<wbr>", name[1] or "") or name[0], cell)
