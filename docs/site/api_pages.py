@@ -190,7 +190,7 @@ SECTIONS: Final = {
         ),
     ],
     "tables": [
-        ApiPage("tables/scan", "scan", "Reads a topic as a table.", "scan, Scan"),
+        ApiPage("tables/scan", "scan", "Reads a topic as a table.", "scan, Scan -__init__"),
         ApiPage("tables/write", "write", "Writes the rows of a DataFrame to a topic.", "write"),
         ApiPage(
             "tables/sink",

@@ -33,6 +33,8 @@ class KlammDocstrings(griffe.Extension):
 
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
         """Called when all modules are read."""
+        # Griffe would write the constructors of dataclasses only later, when their fields are gone.
+        griffe.DataclassesExtension().on_package(pkg=pkg)
         objects = {path: _real(pkg[path.removeprefix("klamm.")]) for path in documented()}
         objects = {path: each for path, each in objects.items() if not each.parent.is_class}
         self._links = {error.__name__: f"klamm.proto.errors.{error.__name__}" for error in error_classes()}
@@ -147,6 +149,9 @@ def _row(field: griffe.Attribute, value: str | None = None) -> Any:
     annotation = field.annotation
     if isinstance(annotation, griffe.ExprSubscript) and str(annotation.left) == "Annotated":
         annotation = annotation.slice.elements[0]
+    if str(annotation) in ("None", "Final") and (constructor := field.parent.members.get("__init__")):
+        given = {each.name: each.annotation for each in constructor.parameters}
+        annotation = given.get(str(field.value), None if str(annotation) == "Final" else annotation)  # self.key = key
     if annotation is None and isinstance(field.value, griffe.ExprCall) and str(field.value.function)[0].isupper():
         annotation = field.value.function  # self.time = MovedTime(...)
     annotation = _spelled_out(annotation, field.module)

@@ -22,6 +22,12 @@ from repository_files import FOLDER, RepositoryFiles
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 _MERMAID: Final = "assets/javascripts/mermaid.min.js"
+_ARROWHEADS: Final = """<script>{
+  const initialize = mermaid.initialize;
+  const rule = "[id$=arrowhead] path { fill: var(--md-mermaid-edge-color) !important; stroke: none !important; }";
+  mermaid.initialize = (config) => initialize({ ...config, themeCSS: config.themeCSS + rule });
+}</script>"""
+"""The theme does not color the arrowheads of sequence diagrams, which are then invisible in dark mode."""
 _NAME_AS_LINK_TEXT: Final = re.compile(r"\[(\w+/[\w-]+\.md)\]\(")
 """Such as `[testing/faults.md](faults.md)`. Readers of the site know a page by its title."""
 _LATER_CELL: Final = re.compile(r"(?<=</td>\n)<td>.*")
@@ -98,7 +104,7 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
 def on_page_content(html: str, page: Page, files: Files, **_: Any) -> str:
     """The theme would load Mermaid from unpkg.com. A site that is built without the script shows a diagram's text."""
     if 'class="mermaid"' in html and files.get_file_from_path(_MERMAID):
-        return f'{html}<script src="{get_relative_url(_MERMAID, page.url)}"></script>'
+        return f'{html}<script src="{get_relative_url(_MERMAID, page.url)}"></script>{_ARROWHEADS}'
     return html.replace('<pre class="mermaid">', "<pre>")
 
 

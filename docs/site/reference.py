@@ -222,12 +222,16 @@ def _marks() -> Iterator[str]:
         yield with_page_links(meaning[0].upper() + meaning[1:]) + ".\n"
 
 
+def _placeholder(option: dict[str, Any]) -> str:
+    return "" if option.get("action") == "store_true" else f" {option.get('metavar', 'MODE')}"
+
+
 def _pytest_options() -> list[str]:
     parser = Mock()
     for plugin in (pytest_plugin, pytest_mark):
         plugin.pytest_addoption(parser)
     options = [
-        (f"`{call.args[0]} {call.kwargs.get('metavar', 'MODE')}`", _text(call.kwargs["help"]))
+        (f"`{call.args[0]}{_placeholder(call.kwargs)}`", _text(call.kwargs["help"]))
         for call in parser.getgroup().addoption.call_args_list
     ]
     keys = [(f"`{call.args[0]}`", _text(call.args[1])) for call in parser.addini.call_args_list]

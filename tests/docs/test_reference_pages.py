@@ -130,8 +130,8 @@ def test_the_fixtures_marks_and_options_of_pytest_are_there(request: pytest.Fixt
     expected = [
         *(f"### `{name}`\n\n" for name in fixtures),
         *(f"@pytest.mark.{name}(" for name in marks),
-        *(f"| `{name} " for name in options),
         *(f"| `{name}` |" for name in keys),
     ]
     assert [each for each in expected if each not in text] == []
+    assert [name for name in options if not re.search(rf"\| `{name}[ `]", text)] == []  # a flag takes no value
     assert [name for name in fixtures if f"### `{name}`\n\n\n" in text] == []
