@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import typer
 
@@ -45,6 +45,13 @@ commands = command_group()
 _COUNTS: Final = ("lag", "waiting", "in work", "paused", "archiving")
 
 
+class _OtherJobs(NamedTuple):
+    """The jobs that are not part of the lag. None means that the number is not known."""
+
+    scheduled: int | None
+    dead_letters: int | None
+
+
 @commands.command("list")
 @client_errors()
 def list_queues(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
@@ -54,12 +61,13 @@ def list_queues(bootstrap_servers: BootstrapServers = None, as_json: Json = Fals
             (g.group_id, len(g.members), backlog_of(at.values()), n) for g, at, n in _look(admin, queue_names(admin))
         ]
     if as_json:
-        print_json([{"group_id": g, "members": m, **backlog._asdict(), "scheduled": n} for g, m, backlog, n in found])
+        print_json([{"group_id": g, "members": m, **backlog._asdict(), **n._asdict()} for g, m, backlog, n in found])
         return
     if not found:
         say("There are no queues. To create one, run: klamm queues setup NAME")
         return
-    print_table(("queue", "members", *_COUNTS, "scheduled"), [(g, m, *backlog[:5], n) for g, m, backlog, n in found])
+    columns = ("queue", "members", *_COUNTS, "scheduled", "dead letters")
+    print_table(columns, [(g, m, *backlog[:5], *n) for g, m, backlog, n in found])
     for name, _, backlog, _ in found:
         _print_problems(name, backlog)
 
@@ -78,13 +86,14 @@ def describe_queues(
     with connected_admin(bootstrap_servers) as admin, suggesting(names or (), lambda: _all_groups(admin)):
         found = list(_look(admin, names or queue_names(admin)))
     if as_json:
-        print_json([{**_document(group, offsets), "scheduled": scheduled} for group, offsets, scheduled in found])
+        print_json([{**_document(group, offsets), **others._asdict()} for group, offsets, others in found])
         return
     if not found:
         print("There are no queues.")
-    for group, offsets, scheduled in found:
+    for group, offsets, (scheduled, dead) in found:
         members, later = count_of(len(group.members), "member"), "?" if scheduled is None else scheduled
-        print(f"queue {group.group_id}   {group.state}   {members}   {later} scheduled")
+        letters = "? dead letters" if dead is None else count_of(dead, "dead letter")
+        print(f"queue {group.group_id}   {group.state}   {members}   {later} scheduled   {letters}")
         _print_partitions(offsets)
         if group.members:
             print_members(group)
@@ -93,11 +102,12 @@ def describe_queues(
 
 def _look(
     admin: Admin, names: list[str]
-) -> Iterator[tuple[GroupDescription, dict[TopicPartition, ShareOffsets], int | None]]:
-    """Yields each queue with its progress, and the number of its scheduled jobs."""
+) -> Iterator[tuple[GroupDescription, dict[TopicPartition, ShareOffsets], _OtherJobs]]:
+    """Yields each queue with its progress."""
     for group in admin.describe_share_groups(names).values():
         offsets = dict(sorted(admin.list_share_group_offsets(group.group_id).items()))
-        yield group, offsets, admin.count_scheduled({each.topic for each in offsets})
+        scheduled = admin.count_scheduled({each.topic for each in offsets})
+        yield group, offsets, _OtherJobs(scheduled, admin.count_dead_letters(group.group_id))
 
 
 def _duration(name: str, text: str) -> Any:

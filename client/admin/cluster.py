@@ -562,6 +562,7 @@ class Admin:
 
     create_topics = _blocking(AsyncAdmin.create_topics)
     count_scheduled = _blocking(AsyncAdmin.count_scheduled)
+    count_dead_letters = _blocking(AsyncAdmin.count_dead_letters)
     ensure_delays = _blocking(AsyncAdmin.ensure_delays)
     delete_topics = _blocking(AsyncAdmin.delete_topics)
     delete_records = _blocking(AsyncAdmin.delete_records)

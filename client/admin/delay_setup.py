@@ -23,7 +23,7 @@ from .share_groups import AsyncShareGroupAdmin
 
 _SEGMENTS: Final = {"segment.ms": "3600000", "segment.bytes": str(RECORD_BATCH_BYTES_MAX)}
 """Moved records leave the disk only with their segment."""
-_COUNT_MS_MAX: Final = 2_000
+COUNT_MS_MAX: Final = 2_000
 
 
 class AsyncDelayAdmin(AsyncShareGroupAdmin):
@@ -44,7 +44,7 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
         names = [TopicPartition(topic.name, each.partition) for topic in found for each in topic.partitions]
         count = 0
         for sign, which in ((-1, EARLIEST), (1, LATEST)):  # in this order, because a move appends before it deletes
-            offsets = await self.list_offsets(dict.fromkeys(names, which), within_ms=_COUNT_MS_MAX)
+            offsets = await self.list_offsets(dict.fromkeys(names, which), within_ms=COUNT_MS_MAX)
             if len(offsets) < len(names):
                 return None
             count += sign * sum(each.offset for each in offsets.values() if each)

@@ -1,4 +1,4 @@
-"""The method of Admin and AsyncAdmin that sets up a job queue."""
+"""The methods of Admin and AsyncAdmin that set up a job queue, and count its dead letters."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ...proto.errors import (
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
-from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
+from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, TopicPartition
 from ..queue_settings import (
     ATTEMPTS,
     BACKOFF,
@@ -24,11 +24,12 @@ from ..queue_settings import (
     DEAD_LETTER_TOPIC,
     DEFAULTS,
     LOCK,
+    PROGRESS_PREFIX,
     TAKES_DEAD_LETTERS,
     dead_letter_topic_of,
 )
-from ..structs import ConfigResource, ConfigResourceType, NewTopic
-from .delay_setup import AsyncDelayAdmin, create_topic, find_topic
+from ..structs import EARLIEST, LATEST, ConfigResource, ConfigResourceType, NewTopic
+from .delay_setup import COUNT_MS_MAX, AsyncDelayAdmin, create_topic, find_topic
 
 logger = logging.getLogger(__name__)
 
@@ -41,6 +42,30 @@ _HEADERS_BYTES: Final = 16 * 1024
 
 class AsyncQueueAdmin(AsyncDelayAdmin):
     """A part of `AsyncAdmin`."""
+
+    async def count_dead_letters(self, group_id: str) -> int | None:
+        """Returns how many records in a queue's dead-letter topic have not been sent back.
+
+        If queues share that topic, the letters of the others count too. None means that the number is not known,
+        because a leader does not answer, or you may not describe the settings of the group or its topic.
+        """
+        resource = ConfigResource(ConfigResourceType.GROUP, group_id)
+        try:
+            settings = {each.name: each.value for each in (await self.describe_configs([resource]))[resource]}
+            if not (name := settings.get(DEAD_LETTER_TOPIC)) or not (topic := await find_topic(self, name)):
+                return 0
+            sent = await self.list_consumer_group_offsets(PROGRESS_PREFIX + group_id)
+        except (GroupAuthorizationFailedError, TopicAuthorizationFailedError):
+            return None
+        names = [TopicPartition(name, each.partition) for each in topic.partitions]
+        firsts = await self.list_offsets(dict.fromkeys(names, EARLIEST), within_ms=COUNT_MS_MAX)
+        ends = await self.list_offsets(dict.fromkeys(names, LATEST), within_ms=COUNT_MS_MAX)
+        count = 0
+        for each in names:
+            if not (first := firsts.get(each)) or not (end := ends.get(each)):
+                return None
+            count += max(0, end.offset - max(first.offset, sent[each].offset if each in sent else 0))
+        return count
 
     async def ensure_queue(
         self,

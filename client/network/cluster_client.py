@@ -28,7 +28,7 @@ from ...transport.cancellation import end_tasks
 from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.shielding import shielded
 from ...transport.timeouts import GrowingTimeouts
-from ..config import CommonConfig
+from ..config import DEFAULT_BOOTSTRAP_SERVERS, CommonConfig
 from ..structs import BrokerAddress
 from .backoff import Backoff
 from .metadata_cache import MetadataCache
@@ -65,7 +65,9 @@ _NOT_KLAMM: Final = "if they are Apache Kafka's, use a Kafka client, because thi
 
 
 def _advice(message: str, *, has_tls: bool) -> str:
-    """Returns what to change if client and broker disagree about TLS or the protocol. gRPC reports only the symptom."""
+    """Returns what to do if no cluster runs, or if it expects TLS or another protocol. gRPC has only the symptom."""
+    if DEFAULT_BOOTSTRAP_SERVERS.partition(",")[0] in message and "Connection refused" in message:
+        return "; to start a cluster on this machine, run `klamm up`"
     if not has_tls:
         is_closed = "Socket closed" in message or "reset by peer" in message
         return f"; if the brokers use TLS, {SET_TLS}; {_NOT_KLAMM}" if is_closed else ""

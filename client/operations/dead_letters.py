@@ -17,7 +17,7 @@ from uuid import UUID
 from ...proto import dead_letter_headers as names
 from ...proto.errors import KafkaError, UnknownTopicIdError
 from ...proto.identifiers import TopicPartition
-from ..queue_settings import DEAD_LETTER_TOPIC
+from ..queue_settings import DEAD_LETTER_TOPIC, PROGRESS_PREFIX
 from ..structs import ConsumerRecord
 from .queues import queue_settings
 from .reading import partitions_of, read_records
@@ -29,8 +29,6 @@ if TYPE_CHECKING:
     from ..consumer import Consumer
     from ..producer import Producer
 
-PROGRESS_PREFIX: Final = "klamm-sent-back."
-"""With the name of the share group: the id of the consumer group, and the transactional id."""
 _LETTERS_A_TRANSACTION: Final = 100
 _EXAMPLES_MAX: Final = 20
 _CONSUMER: Final[Mapping[str, Any]] = {"auto_offset_reset": "earliest", "default_api_timeout_ms": 15_000}

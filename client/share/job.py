@@ -157,7 +157,12 @@ class Job:
             self.release(f"{type(error).__name__}: {error}".removesuffix(": "))
         if not isinstance(error, self._runtime.config.suppress):
             return False
-        logger.error("job_failed job=%s attempt=%d", self._delivery, self.delivery_count, exc_info=error)
+        if self._outcome == pb.RELEASE:
+            is_final = self.is_last_attempt and not self._delivery.delay_ms
+            fate = "has no attempt left" if is_final else "will be tried again"
+        else:
+            fate = f"was {_PAST_TENSE[self._outcome]}"
+        logger.error("job_failed job=%s attempt=%d: it %s", self._delivery, self.delivery_count, fate, exc_info=error)
         return True
 
     def _settle(self, outcome: pb.Outcome.ValueType, reason: str) -> Receipt:

@@ -98,7 +98,8 @@ async def _retry(request: Request, form: FormData) -> str:
     if not done.jobs and not done.lost:
         return "These dead letters have been retried or discarded already."
     skipped = f" Skipped {count_of(len(done.lost), 'dead letter')}." if done.lost else ""
-    return f"Sent {count_of(done.jobs, 'job')} back to the queue.{skipped}"
+    markers = " The markers that end their transaction also count as waiting, but no worker gets them."
+    return f"Sent {count_of(done.jobs, 'job')} back to the queue.{skipped}{markers if done.jobs else ''}"
 
 
 async def _discard(request: Request, form: FormData) -> str:

@@ -13,10 +13,10 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...client.operations import queues
-from ...client.operations.dead_letters import PROGRESS_PREFIX, origin_of
+from ...client.operations.dead_letters import origin_of
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
 from ...client.operations.units import shown_value
-from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, dead_letter_topic_of
+from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, PROGRESS_PREFIX, dead_letter_topic_of
 from ...proto import dead_letter_headers
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
@@ -33,17 +33,21 @@ async def listing(request: Request) -> Response:
     groups = rows_of(request, [g for g in await admin.list_share_groups() if wanted.lower() in g.group_id.lower()])
     backlogs: dict[str, Backlog] = {}
     scheduled: dict[str, int | None] = {}
+    dead: dict[str, int | None] = {}
 
     async def ask(group_id: str) -> None:
         with suppress(KafkaError):  # the row then has question marks
             offsets = await admin.list_share_group_offsets(group_id)
             backlogs[group_id] = backlog_of(offsets.values())
             scheduled[group_id] = await admin.count_scheduled({each.topic for each in offsets})
+            dead[group_id] = await admin.count_dead_letters(group_id)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
             await asyncio.gather(*(ask(each.group_id) for each in groups.items))
-    return render(request, "queues.html", groups=groups, backlogs=backlogs, scheduled=scheduled, wanted=wanted)
+    return render(
+        request, "queues.html", groups=groups, backlogs=backlogs, scheduled=scheduled, dead=dead, wanted=wanted
+    )
 
 
 async def queue_page(request: Request) -> Response:

@@ -111,9 +111,9 @@ SECTIONS: Final = {
             "queues",
             "queues",
             "Set up share groups and delays, and follow their progress.",
-            """ensure_queue ensure_delays count_scheduled list_share_groups describe_share_groups
-            list_share_group_offsets list_share_group_snapshots alter_share_group_offsets delete_share_group_offsets
-            delete_share_groups""",
+            """ensure_queue ensure_delays count_scheduled count_dead_letters list_share_groups
+            describe_share_groups list_share_group_offsets list_share_group_snapshots alter_share_group_offsets
+            delete_share_group_offsets delete_share_groups""",
             "ShareOffsets, ShareSnapshot, ShareRange, ShareRecordState",
         ),
         _admin(

@@ -75,7 +75,7 @@ class KlammBackend(BaseTaskBackend):
 
 def encode(result: TaskResult) -> str:
     """Returns the value of a task's record."""
-    fields = {"id": result.id, "task": result.task.module_path, "args": result.args, "kwargs": result.kwargs}
+    fields = {"task": result.task.module_path, "args": result.args, "kwargs": result.kwargs, "id": result.id}
     return json.dumps({**fields, "enqueued_at": result.enqueued_at, "run_after": result.task.run_after}, default=str)
 
 

@@ -104,7 +104,7 @@ def test_the_page_shows_the_example() -> None:
 @pytest.mark.full
 def test_a_reader_follows_the_page_in_an_empty_folder(klamm: Kit, environment: Path, tmp_path: Path) -> None:
     variables = {"PATH": f"{environment / 'bin'}{os.pathsep}{os.environ['PATH']}", "PYTEST_ADDOPTS": ""}
-    by_fixtures = {'pip install "/path/to/klamm[django]"': "", "klamm up": ""}
+    by_fixtures = {'pip install "/path/to/klamm[django,console]"': "", "klamm up": ""}
     run_shell(sample("django-start", by_fixtures), tmp_path, variables)
     with (tmp_path / "mysite" / "settings.py").open("a", encoding="utf-8") as settings:
         settings.write(sample("django-settings"))

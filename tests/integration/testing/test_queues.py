@@ -133,7 +133,9 @@ def test_an_operator_sets_up_a_queue_and_sends_its_dead_letters_back(klamm: Kit)
         assert all("&#34;n&#34;: 7" in page and "secret" not in page for page in pages[1:])
         held.accept()
 
+        assert "1 dead letter\n" in command(klamm, "klamm queues describe") and 'bad">1</td></tr>' in pages[0]
         letters, counted, sent = commands(klamm, sample("queues-send-back"))
+        assert json.loads(command(klamm, "klamm queues list --json"))[0]["dead_letters"] == 0
         assert r"no \x1b[2J<b>mailbox" in letters and "Nothing was changed" in counted and "Sent back 1 job." in sent
         assert "nothing to send back" in command(klamm, "klamm queues send-back mailers --execute")
         [letter] = json.loads(command(klamm, "klamm queues dead-letters mailers --all --json"))
@@ -283,7 +285,7 @@ def test_scheduled_jobs_are_shown_apart_from_the_lag_and_deleted_with_their_topi
     assert (listed["lag"], listed["scheduled"]) == (0, 2) and "2 scheduled" in command(klamm, "klamm queues describe")
     assert sum(int(line.split()[-1]) for line in metric(klamm, "klamm_scheduled_records")) == 2
     listing, page, topics = asyncio.run(console_pages(klamm, "/queues", "/queues/mailers", "/topics"))
-    assert ">2</td></tr>" in listing and "2 scheduled" in page and "mails.ladder" not in topics
+    assert '>2</td><td class="number">0</td></tr>' in listing and "2 scheduled" in page and "mails.ladder" not in topics
     assert "still arrive" in command(klamm, "klamm queues delete mailers")
     assert "2 scheduled" in command(klamm, "klamm topics delete mails")
     klamm.wait_until(lambda: "mails" not in command(klamm, "klamm topics list"))

@@ -67,6 +67,7 @@ def test_a_login_takes_no_longer_than_the_call_may() -> None:
         ("CERTIFICATE_VERIFY_FAILED: unable to get local issuer certificate: OK", True, "set ssl_cafile"),
         ("CERTIFICATE_VERIFY_FAILED: certificate has expired: OK", True, None),
         ("Connection refused", False, None),
+        ("at 127.0.0.1:9192: Connection refused", False, "klamm up"),
     ],
 )
 def test_a_client_that_does_not_agree_about_tls_hears_what_to_set(said: str, has_tls: bool, advice: str | None) -> None:
