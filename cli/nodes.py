@@ -15,7 +15,9 @@ from .commands import command_group
 from .folder import FOLDER, Folder, option_for
 from .terminal.output import say
 
-Node = Annotated[str, typer.Argument(metavar="N", help="The number of the node, or its name: 2 or broker-2.")]
+Node = Annotated[
+    str, typer.Argument(metavar="N", help="The number of the node, or its name, such as 2, broker-2 or controller-2.")
+]
 
 
 def node_commands(role: Role) -> typer.Typer:

@@ -196,7 +196,7 @@ def delete_queues(
     what = f"queue{'s' if len(names) > 1 else ''} {', '.join(names)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(names, lambda: _all_groups(admin)):
         confirm(f"Delete {what} with all settings", bootstrap_servers, yes=yes)
-        has_scheduled = any(scheduled != 0 for *_, scheduled in _look(admin, names))
+        has_scheduled = any(others.scheduled != 0 for *_, others in _look(admin, names))
         admin.delete_share_groups(names)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
     if has_scheduled:

@@ -25,8 +25,15 @@ OnError = Literal["raise", "keep"]
 _EXAMPLES_MAX: Final = 5000
 _SCHEMA_NOT_FOUND: Final = 40403
 _NO_MESSAGE: Final = "does not begin with the indexes of one of its schema's messages"
-_NO_REGISTRY: Final = "The values of %s seem to name schemas, but no registry is known. Give its URL to decode them."
+NO_REGISTRY: Final = (
+    "The values of %s seem to name schemas, but no registry is known. Pass registry_url, or set KLAMM_REGISTRY_URL."
+)
 _TOO_NEW: Final = "has fields or types that the columns lack; scan again, if need be with a larger sample_size"
+
+
+def seem_to_name_schemas(values: pa.Array | pa.ChunkedArray) -> bool:
+    """True if there are values, and all of them begin like a schema id."""
+    return bool(pc.all(pc.starts_with(values, b"\0\0")).as_py())
 
 
 class Decoder:
@@ -53,8 +60,8 @@ class Decoder:
             raise ValueError(f'on_error must be "raise" or "keep", not {on_error!r}')
         if timezone is not None:
             pc.assume_timezone(pa.array([0], pa.timestamp("s")), timezone)  # refuses an unknown name
-        if not (registry or schema) and sample and pc.all(pc.starts_with(sample["_value"], b"\0\0")).as_py():
-            logging.getLogger(__name__).warning(_NO_REGISTRY, topic)
+        if not (registry or schema) and sample and seem_to_name_schemas(sample["_value"]):
+            logging.getLogger(__name__).warning(NO_REGISTRY, topic)
         self._topic, self._prefix, self._on_error = topic, prefix, on_error
         self._key = _Contents(topic, "key", registry, None, timezone)
         self._value = _Contents(topic, "value", registry, None if schema is None else _given(schema), timezone)
@@ -87,7 +94,9 @@ class Decoder:
         errors |= key_errors
         if errors and self._on_error == "raise":
             place = f"partition {raw['_partition'][min(errors)]}, offset {raw['_offset'][min(errors)]}"
-            raise InvalidRecordError(f"{self._topic}, {place}: {errors[min(errors)]}")
+            error = InvalidRecordError(f"{self._topic}, {place}: {errors[min(errors)]}")
+            error.add_note('With on_error="keep", such records become rows with the columns _error and _value.')
+            raise error
         messages = pa.nulls(count, pa.string())
         if errors:
             # No column has the bytes of a bad key.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, Final, Literal, Unpack
 
@@ -14,7 +14,7 @@ from ..client.arguments import FOR_ANY_RECORD
 from ..client.consume.collector import without_collector
 from ..client.producer import Producer
 from ..cluster.topic_config import topic_name_error
-from ..proto.errors import InvalidTopicError, KafkaError
+from ..proto.errors import InvalidTopicError, KafkaError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
 from ..schemas import wire_format
 from ..schemas.protobuf.files import load
 from ..schemas.protobuf.records import IndexedCodec
@@ -25,9 +25,11 @@ from ..schemas.resolver import Resolver
 from ..schemas.schema import InvalidRecordError, InvalidSchemaError, SchemaType
 from ..schemas.subjects import Draft, register
 from .connection import Connection, ConnectionArguments
+from .decoding import NO_REGISTRY, seem_to_name_schemas
 from .formats import Columns, format_of
 from .formats.casts import family, taken
 from .raw import OWN
+from .scanning import scan
 
 _ROWS_MAX: Final = 20_000
 _BYTES_MAX: Final = 8 << 20
@@ -68,7 +70,8 @@ def write(
     :param transactional_id: readers of committed records see all rows or none. The call may take up to 15 minutes.
     :param prefix: of the columns that `scan` adds, such as `_key` and `_timestamp`
     :raises InvalidRecordError: a row does not fit the schema; the message has its number, counted from 0
-    :raises InvalidSchemaError: the format has no type for a column, or the subject has another format
+    :raises InvalidSchemaError: the format has no type for a column, the subject has another format, or the topic's
+        newest records have schemas and no registry is known
     :raises KafkaError: a record was not acknowledged. A note on each error says which rows were written.
     """
     if format not in (None, "avro", "protobuf", "json"):
@@ -83,8 +86,11 @@ def write(
         frame = frame.reset_index(name, drop=is_copy)
     connection, count = Connection(**arguments), 0
     with ExitStack() as stack:
-        reader = stack.enter_context(pa.RecordBatchReader.from_stream(frame))
-        records = _Records(topic, connection.registry(), reader.schema, key, format, message, prefix)
+        reader, registry = stack.enter_context(pa.RecordBatchReader.from_stream(frame)), connection.registry()
+        has_fields = any(not name.startswith(prefix) for name in reader.schema.names)
+        if registry is None and format is None and has_fields:
+            _refuse_to_mix_formats(topic, arguments)
+        records = _Records(topic, registry, reader.schema, key, format, message, prefix)
         producer = stack.enter_context(_producer(connection, transactional_id))
         if transactional_id is not None:
             stack.enter_context(producer.transaction())
@@ -96,6 +102,14 @@ def write(
             error.add_note("No row was committed." if transactional_id else f"Rows written before that: {count}.")
             raise
     return count
+
+
+def _refuse_to_mix_formats(topic: str, arguments: ConnectionArguments) -> None:
+    """A user who has forgotten to name the registry would add plain JSON to a topic that its consumers decode."""
+    with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError):
+        newest = scan(topic, offset="-3", raw=True, progress=False, **arguments).reader().read_all()
+        if seem_to_name_schemas(newest["_value"]):
+            raise InvalidSchemaError(f'{NO_REGISTRY % topic} To write plain JSON anyway, pass format="json".')
 
 
 def _send(producer: Any, topic: str, records: _Records, rows: pa.RecordBatch, first: int) -> None:

@@ -157,7 +157,7 @@ class Job:
             self.release(f"{type(error).__name__}: {error}".removesuffix(": "))
         if not isinstance(error, self._runtime.config.suppress):
             return False
-        if self._outcome == pb.RELEASE:
+        if self._outcome is None or self._outcome == pb.RELEASE:
             is_final = self.is_last_attempt and not self._delivery.delay_ms
             fate = "has no attempt left" if is_final else "will be tried again"
         else:

@@ -93,7 +93,7 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
     if page.title == "Overview":
         page.meta["title"] = title_of(name)
     if name.startswith(FOLDER):
-        page.meta["search"] = {"exclude": not _files.is_always_shown(name.removeprefix(FOLDER))}
+        page.meta["search"] = {"exclude": not _files.is_always_shown(name.removeprefix(FOLDER)), "boost": 0.05}
         if not (ROOT / name.removeprefix(FOLDER)).exists():
             page.meta["hide"] = ["toc"]  # source code has no headings, and needs the width
         return markdown

@@ -118,8 +118,8 @@ _WORDINGS: Final = {
         "Set {read_committed}.",
     ),
     WarningKind.RECORDS_SKIPPED: _Wording(
-        "had no valid offset of group {group!r} for {topic}-{partition} and began at the end, so it skipped offsets "
-        "{first} to {last}.",
+        "had no valid offset of group {group!r} for {topic}-{partition} and began at the end, so it skipped the "
+        "records from offset {first} through offset {last}.",
         "Set {earliest}.",
     ),
     WarningKind.RESET_AFTER_REFUSED_OFFSET_FETCH: _Wording(

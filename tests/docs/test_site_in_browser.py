@@ -26,7 +26,13 @@ WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 400, "height": 800}
 HEIGHT_MAX = 20_000
 WHOLE_PAGES = {"reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
 """These lists stay in one piece, so that a reader can search them with the browser."""
-FIRST_RESULTS = {"install": "install/", "fault injection": "testing/faults/", "dead letter": "use/queues/"}
+FIRST_RESULTS = {
+    "install": "install/",
+    "fault injection": "testing/faults/",
+    "dead letter": "use/queues/",
+    "kill a broker": "testing/",
+    "jupyter": "use/dataframes/",
+}
 
 CUT_OFF = """() => [...document.querySelectorAll("article :is(pre, pre > code, .md-typeset__scrollwrap, table)")]
     .filter(each => each.scrollWidth > each.clientWidth + 1).map(each => each.innerText.slice(0, 60))"""

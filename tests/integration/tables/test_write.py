@@ -230,6 +230,16 @@ def test_a_row_that_fails_is_named(
     assert len(topic.records()) == 1 + 2 * kept
 
 
+def test_a_forgotten_registry_adds_no_json_to_a_topic_with_schemas(klamm: Kit, way: dict[str, Any]) -> None:
+    frame, forgotten = pa.table({"count": [1]}), way | {"registry_url": ""}
+    write("orders", frame, **way | {"registry_url": klamm.registry_url})
+    with pytest.raises(InvalidSchemaError, match="registry_url"):
+        write("orders", frame, **forgotten)
+    assert write("orders", frame, format="json", **forgotten) == 1
+    assert [write("new", frame, **forgotten) for _ in range(2)] == [1, 1]
+    assert len(klamm.topic("orders").records()) == len(klamm.topic("new").records()) == 2
+
+
 @full
 def test_the_samples_of_the_page(klamm: Kit, tmp_path: Path) -> None:
     url = {"http://127.0.0.1:8081": klamm.registry_url}
@@ -245,8 +255,14 @@ def test_the_samples_of_the_page(klamm: Kit, tmp_path: Path) -> None:
         sample("frames-kafka", url | {"127.0.0.1:9092": klamm.bootstrap_servers}),
         "assert payments.select(frame.columns).sort('item').equals(frame.sort('item'))",
         "assert orders.reader().read_pandas(types_mapper=pd.ArrowDtype)['count'].dtype == 'int64[pyarrow]'",
+        sample("frames-csv"),
+        "assert pd.DataFrame.from_arrow(scan('sales'))['order_date'].dt.day.tolist() == [30, 31]",
+        sample("frames-connect", url | {"127.0.0.1:9192": klamm.grpc_bootstrap_servers}),
+        "assert list(in_pandas) == frame.columns",
         sample("frames-split"),
     ]
+    (tmp_path / "sales.csv").write_text("Order Date,Amount\n2026-01-30,\n2026-01-31,2.5\n")
+    klamm.topic("sales")
     printed = run_python("\n".join(program), tmp_path)
     assert printed.startswith(sample("frames-first-output")) and printed.endswith("\n7\n")
     install, up = sample("frames-start").splitlines()  # the kit stands in for both
