@@ -30,7 +30,7 @@ FIRST_RESULTS = {
     "install": "install/",
     "fault injection": "testing/faults/",
     "dead letter": "use/queues/",
-    "kill a broker": "testing/",
+    "kill broker": "testing/",
     "jupyter": "use/dataframes/",
 }
 
