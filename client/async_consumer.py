@@ -12,7 +12,7 @@ from typing import Any, Self, Unpack
 
 from ..proto.identifiers import TopicPartition
 from .arguments import ConsumerArguments
-from .config import consumer_config
+from .consume.config import consumer_config
 from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
 from .consume.consumer_core import ConsumerCore, Polled, Taken
 from .consume.group.consumer_group import ConsumerGroup

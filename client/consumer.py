@@ -27,9 +27,9 @@ from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from ..transport.shielding import shielded
 from .arguments import ConsumerArguments
-from .config import consumer_config
 from .confluent_serializers import refuse_async
 from .consume.batch_readers import RecordIterator
+from .consume.config import consumer_config
 from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
 from .consume.consumer_core import ConsumerCore, Polled, Taken
 from .consume.group.consumer_group import ConsumerGroup

@@ -14,10 +14,10 @@ from typing import Any, Final, Self, Unpack
 
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from .arguments import ProducerArguments
-from .config import producer_config
 from .confluent_serializers import context_calls, refuse_async
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
+from .produce.config import producer_config
 from .produce.delivery_future import DeliveryFuture
 from .produce.flush import Flush
 from .produce.inbox import find_inbox, knows_inbox, to_inbox

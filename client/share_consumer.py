@@ -24,8 +24,8 @@ from typing import Any, Self, Unpack
 from ..proto.errors import IllegalStateError, KafkaError
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
-from .config import share_consumer_config
 from .confluent_serializers import ContextCalls, refuse_async
+from .consume.config import share_consumer_config
 from .network.waiter import Waiter
 from .share.job import Job, Receipt, setter_of
 from .share.runtime import ShareRuntime

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO
 
 import typer
 
+from ... import client
+from ...client.consume.collector import without_collector
 from ...client.operations.wording import did_you_mean
 from ...proto.errors import (
     ErrorCode,
@@ -179,10 +181,10 @@ def reachable_servers(bootstrap_servers: str | None) -> str | None:
 
 
 def _connect(bootstrap_servers: str | None) -> tuple[Admin, str | None]:
-    from ...client.admin import Admin
+    admin_class = without_collector(lambda: client.Admin)  # it is imported now, which leaves no garbage
 
     def connect(servers: str | None) -> Admin:
-        admin = Admin(bootstrap_servers=servers, client_id="klamm-cli", request_timeout_ms=_REQUEST_TIMEOUT_MS)
+        admin = admin_class(bootstrap_servers=servers, client_id="klamm-cli", request_timeout_ms=_REQUEST_TIMEOUT_MS)
         try:
             admin.check_connection()
         except BaseException:

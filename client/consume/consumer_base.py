@@ -7,7 +7,6 @@ from collections.abc import Callable, Generator, Iterable, Mapping
 
 from ...proto.errors import IllegalStateError, KafkaError, WakeupError
 from ...proto.identifiers import TopicPartition
-from ..config import ConsumerConfig
 from ..structs import (
     EARLIEST,
     LATEST,
@@ -20,6 +19,7 @@ from ..structs import (
     Partition,
 )
 from .batch_readers import one_by_one
+from .config import ConsumerConfig
 from .consumer_core import ConsumerCore, Polled
 from .group.consumer_group import ConsumerGroup
 from .group.offset_messages import offsets_given

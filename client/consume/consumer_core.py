@@ -20,7 +20,6 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import TopicPartition
 from ...transport.cancellation import end_tasks
-from ..config import ConsumerConfig
 from ..confluent_serializers import context_calls
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
@@ -29,6 +28,7 @@ from ..structs import EARLIEST, LATEST, ConsumerRebalanceListener, ConsumerRecor
 from .assignment import Assignment
 from .batch_readers import CodecReader, CursorReader
 from .collector import without_collector
+from .config import ConsumerConfig
 from .fetcher import Fetcher
 from .group.consumer_group import ConsumerGroup
 from .group.transactional_reads import TransactionalReads

@@ -18,12 +18,12 @@ from ...proto.broker_pb2 import FetchRequest, FetchResponse, PartitionFetchReque
 from ...proto.errors import CorruptRecordError, ErrorCode, KafkaError, OffsetOutOfRangeError, error_for
 from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX, TopicPartition
 from ...transport.cancellation import end_tasks
-from ..config import ConsumerConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
 from ..structs import EARLIEST, LATEST, OffsetAndTimestamp
+from .config import ConsumerConfig
 from .offset_lookup import look_up_offsets
 from .positions import PartitionPosition
 

@@ -26,13 +26,14 @@ from ...proto.records import codec as record_codec
 from ...proto.records.batch import HEADER_SIZE
 from ...proto.records.codec import NO_HEADERS, RECORD_OVERHEAD_MAX
 from ..arguments import REQUEST_SIZE_MAX
-from ..config import ProducerConfig, as_bytes
+from ..config import as_bytes
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.loop_thread import FORK_ADVICE, INTERRUPTED, is_mine
 from ..network.waiter import Waiter
 from ..strategies.partitioner import KeyHashes, StickyPartition
 from .accumulator import BUSY, Accumulator, QueueForgottenError
+from .config import ProducerConfig
 from .delivery_future import DeliveryFuture, delivery_future
 from .flush import Flush
 from .partition_queue import PartitionQueue

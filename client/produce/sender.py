@@ -21,13 +21,13 @@ from ...proto.identifiers import NONE_ID, PARTITIONS_PER_REQUEST_MAX
 from ...proto.records import codec as record_codec
 from ...proto.records.batch import HEADER_SIZE
 from ..arguments import REQUEST_SIZE_MAX
-from ..config import ProducerConfig
 from ..network.backoff import Backoff, wait_after_ms
 from ..network.cluster_client import ClusterClient
 from ..network.metadata_cache import Leader
 from ..network.metadata_refresher import STALLED_AFTER_MS, MetadataRefresher
 from ..structs import BrokerAddress
 from .accumulator import Accumulator
+from .config import ProducerConfig
 from .delays import DelayLog
 from .partition_queue import PartitionQueue
 from .produce_stream import ProduceStream, SentBatch

@@ -40,9 +40,9 @@ from ...proto.errors import (
     error_for,
 )
 from ...proto.identifiers import NONE_ID
-from ..config import ProducerConfig
 from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
+from .config import ProducerConfig
 from .delays import coordinator_delay_log
 from .producer_session import ProducerSession
 

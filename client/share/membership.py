@@ -21,7 +21,7 @@ from ...proto.errors import (
     UnknownServerError,
 )
 from ...transport.cancellation import end_tasks
-from ..config import ShareConsumerConfig
+from ..consume.config import ShareConsumerConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient
 from ..structs import BrokerAddress

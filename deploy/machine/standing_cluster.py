@@ -21,9 +21,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
-from ...client.operations.status.cluster_status import ClusterStatus
 from ...proto.operating_system import can_run_servers, lock_file
 from . import control_process
 from .cluster_processes import ClusterProcesses
@@ -44,13 +43,15 @@ from .layout import (
     local_network,
     process_count,
 )
-from .local_status import local_status
 from .node_process import LOG_DIR_LOST, Command, NodeProcess, OnProgress, ProcessIdentity, ProcessState, node_command
 from .ports import PortReservation
 from .quorum_formation import is_formed, load_or_draw_quorum_id, write_atomically
 from .readiness import apply_cluster_settings, await_cluster, await_unfenced
 from .security_files import ADMIN
 from .settings import SortedSettings
+
+if TYPE_CHECKING:
+    from ...client.operations.status.cluster_status import ClusterStatus
 
 STATE_VERSION: Final = 2
 FOLDER_VARIABLE: Final = "KLAMM_FOLDER"
@@ -246,6 +247,8 @@ class StandingCluster:
 
     def status(self) -> ClusterStatus:
         """Returns the current state."""
+        from .local_status import local_status  # here, because most commands need only the cluster's addresses
+
         with self._observer() as observer:
             return local_status(self.layout, self.processes, observer)
 

@@ -7,11 +7,11 @@ import re
 from collections.abc import Callable, Iterable
 
 from ....proto.identifiers import TopicPartition
-from ...config import ConsumerConfig
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...structs import OffsetAndMetadata
 from ..assignment import Assignment
+from ..config import ConsumerConfig
 from .member import GroupMember
 from .offsets import CommitCallback, GroupOffsets
 from .rebalance import Rebalance, Steps

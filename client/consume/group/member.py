@@ -17,12 +17,12 @@ from ....proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocol
 from ....proto.errors import CommitFailedError, ErrorCode, KafkaError
 from ....proto.identifiers import TopicPartition
 from ....transport.cancellation import end_tasks
-from ...config import ConsumerConfig
 from ...network.backoff import Backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...strategies.assignors import Assignor
 from ...structs import ConsumerGroupMetadata
+from ..config import ConsumerConfig
 from .member_state import (
     ComputeAssignment,
     Instructions,

@@ -29,12 +29,12 @@ from ....proto.errors import (
 )
 from ....proto.identifiers import TopicPartition
 from ....transport.cancellation import end_tasks
-from ...config import ConsumerConfig
 from ...network.backoff import Backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...structs import EARLIEST, LATEST, ConsumerGroupMetadata, OffsetAndMetadata
 from ..assignment import Assignment
+from ..config import ConsumerConfig
 from ..positions import Checkpoint, PartitionPosition
 from .offset_messages import ConsumedOffset, Offsets, commit_request, fetched_offsets
 

@@ -22,10 +22,10 @@ from typing import Any, Final
 
 from ....proto.errors import KafkaError
 from ....proto.identifiers import TopicPartition
-from ...config import ConsumerConfig
 from ...network.system_clock import SystemClock
 from ...structs import ConsumerRebalanceListener
 from ..assignment import Assignment
+from ..config import ConsumerConfig
 from .member import GroupMember
 from .member_state import MemberState
 from .offsets import GroupOffsets

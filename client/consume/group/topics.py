@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from ....proto import broker_pb2 as pb
 from ....proto.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolError, ConsumerProtocolSubscription
 from ....proto.errors import KafkaError
-from ...config import ConsumerConfig
 from ...network.cluster_client import ClusterClient
 from ...strategies.assignors import AssignableMember, Assignor
+from ..config import ConsumerConfig
 
 logger = logging.getLogger(__name__)
 

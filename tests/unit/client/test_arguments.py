@@ -13,7 +13,9 @@ from typing import Any, Unpack, get_type_hints
 import pytest
 from klamm import client
 from klamm.client import CommonArguments, ConsumerArguments, ProducerArguments, ShareConsumerArguments
-from klamm.client.config import CommonConfig, admin_config, consumer_config, producer_config, share_consumer_config
+from klamm.client.config import CommonConfig, admin_config
+from klamm.client.consume.config import consumer_config, share_consumer_config
+from klamm.client.produce.config import producer_config
 
 KINDS = [
     ("Admin", CommonArguments, admin_config),

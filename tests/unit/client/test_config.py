@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.client.config import as_bytes, consumer_config, parse_bootstrap_servers, producer_config
+from klamm.client.config import as_bytes, parse_bootstrap_servers
+from klamm.client.consume.config import consumer_config
+from klamm.client.produce.config import producer_config
 from klamm.client.strategies.assignors import RangePartitionAssignor
 from klamm.client.strategies.sticky_assignor import StickyPartitionAssignor
 from klamm.client.structs import BrokerAddress

@@ -9,7 +9,7 @@ from typing import cast
 
 import pytest
 from harness.virtual_loop import VirtualClock, VirtualLoop, run_virtual
-from klamm.client.config import consumer_config
+from klamm.client.consume.config import consumer_config
 from klamm.client.consume.group.member import GroupMember
 from klamm.client.network.cluster_client import ClusterClient
 from klamm.client.network.coordinator import CoordinatorClient

@@ -1,0 +1,124 @@
+"""The checked settings of consumers and share consumers. `client/arguments.py` declares and describes each one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from ...proto.errors import KafkaConfigurationError
+from ..arguments import (
+    ConsumerArguments,
+    Deserializer,
+    ShareConsumerArguments,
+    invalid,
+)
+from ..config import CommonConfig, common_values
+from ..strategies.assignors import Assignor, RangePartitionAssignor, RoundRobinPartitionAssignor
+from ..strategies.sticky_assignor import CooperativeStickyAssignor, StickyPartitionAssignor
+from ..structs import LostJob
+
+_FETCH_SIZE_MAX: Final = 15 * 1024 * 1024
+"""The most that a consumer asks for. A response can exceed this by one batch, and must still fit into a gRPC message.
+"""
+ASSIGNORS: Final[dict[str, type[Assignor]]] = {
+    assignor.name: assignor
+    for assignor in (
+        RangePartitionAssignor,
+        RoundRobinPartitionAssignor,
+        StickyPartitionAssignor,
+        CooperativeStickyAssignor,
+    )
+}
+
+
+@dataclass(frozen=True, slots=True)
+class ConsumerConfig(CommonConfig):
+    """The checked arguments of a consumer."""
+
+    auto_offset_reset: str
+    key_deserializer: Deserializer | None
+    value_deserializer: Deserializer | None
+    max_poll_records: int
+    fetch_min_bytes: int
+    fetch_max_wait_ms: int
+    fetch_max_bytes: int
+    max_partition_fetch_bytes: int
+    consumer_timeout_ms: float
+    check_crcs: bool
+    isolation_level: str
+    default_api_timeout_ms: int
+    metadata_max_age_ms: int
+    retry_backoff_ms: int
+    group_id: str | None
+    group_instance_id: str | None
+    enable_auto_commit: bool
+    auto_commit_interval_ms: int
+    default_offset_commit_callback: Callable[..., Any] | None
+    session_timeout_ms: int
+    heartbeat_interval_ms: int
+    max_poll_interval_ms: int
+    partition_assignment_strategy: tuple[Assignor, ...]
+    exclude_internal_topics: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ShareConsumerConfig(CommonConfig):
+    """The checked arguments of a share consumer."""
+
+    group_id: str
+    key_deserializer: Deserializer | None
+    value_deserializer: Deserializer | None
+    concurrency: int | None
+    suppress: tuple[type[Exception], ...]
+    on_lost: Callable[[LostJob], object] | None
+    job_timeout_ms: float
+    max_prefetch: int
+    consumer_timeout_ms: float
+    default_api_timeout_ms: int
+    metadata_max_age_ms: int
+    retry_backoff_ms: int
+
+
+def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
+    """Checks the arguments of a consumer. :raises KafkaConfigurationError: names the argument that is not valid"""
+    values = common_values("Consumer", ConsumerArguments, arguments)
+    _check_group(values)
+    for name in ("fetch_max_bytes", "max_partition_fetch_bytes"):
+        values[name] = min(values[name], _FETCH_SIZE_MAX)
+    return ConsumerConfig(**values)
+
+
+def _check_group(values: dict[str, Any]) -> None:
+    if values["group_instance_id"] is not None and values["group_id"] is None:
+        raise KafkaConfigurationError("group_instance_id requires a group_id")
+    if values["heartbeat_interval_ms"] >= values["session_timeout_ms"]:
+        raise invalid("heartbeat_interval_ms", values["heartbeat_interval_ms"], "less than session_timeout_ms")
+    values["partition_assignment_strategy"] = _assignors(values["partition_assignment_strategy"])
+
+
+def _assignors(strategy: Any) -> tuple[Assignor, ...]:
+    """Creates the assignors for one consumer. They are not shared, because they remember its partitions."""
+    entries = [strategy] if isinstance(strategy, str | Assignor | type) else list(strategy or ())
+    made: list[Assignor] = []
+    for entry in entries:
+        known = ASSIGNORS.get(entry) if isinstance(entry, str) else entry
+        if isinstance(known, type) and issubclass(known, Assignor):
+            known = known()
+        if not isinstance(known, Assignor):
+            names = ", ".join(repr(name) for name in ASSIGNORS)
+            raise invalid("partition_assignment_strategy", entry, f"one of {names}, or an Assignor object")
+        made.append(known)
+    if not made or len({assignor.name for assignor in made}) < len(made):
+        raise invalid("partition_assignment_strategy", strategy, "a list with at least one assignor and no duplicates")
+    return tuple(made)
+
+
+def share_consumer_config(arguments: Mapping[str, Any]) -> ShareConsumerConfig:
+    """Checks the arguments of a share consumer. :raises KafkaConfigurationError: names the one that is not valid"""
+    if "auto_offset_reset" in arguments:
+        raise KafkaConfigurationError("auto_offset_reset: set the group's share.auto.offset.reset instead")
+    values = common_values("ShareConsumer", ShareConsumerArguments, arguments)
+    if values["group_id"] is None:
+        raise KafkaConfigurationError("group_id: a ShareConsumer needs the name of its share group")
+    return ShareConsumerConfig(**values)
