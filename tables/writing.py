@@ -87,10 +87,10 @@ def write(
     connection, count = Connection(**arguments), 0
     with ExitStack() as stack:
         reader, registry = stack.enter_context(pa.RecordBatchReader.from_stream(frame)), connection.registry()
+        records = _Records(topic, registry, reader.schema, key, format, message, prefix)
         has_fields = any(not name.startswith(prefix) for name in reader.schema.names)
         if registry is None and format is None and has_fields:
             _refuse_to_mix_formats(topic, arguments)
-        records = _Records(topic, registry, reader.schema, key, format, message, prefix)
         producer = stack.enter_context(_producer(connection, transactional_id))
         if transactional_id is not None:
             stack.enter_context(producer.transaction())
