@@ -24,6 +24,7 @@ services:
         print(f"AWS_ACCESS_KEY_ID={random(10)}\nAWS_SECRET_ACCESS_KEY={random(32)}")' > /secrets/keys/keys
         python -m klamm.deploy.image.certificates volumes --cluster bucket --controllers 1 --folder /secrets 1@s3
         cp /secrets/1/ca.pem /secrets/keys/
+        cp -p /secrets/1/node.pem /secrets/1/s3.pem
         chown -R 1000 /secrets/keys /secrets/objects
     user: root # new volumes belong to root
     network_mode: none
@@ -46,7 +47,7 @@ services:
         . /etc/bucket/keys
         exec weed -logtostderr server -dir=/data -ip=127.0.0.1 -master.peers=none -master.telemetry=false \
           -master.volumeSizeLimitMB=1024 -volume.max=0 -s3 -s3.ip.bind=0.0.0.0 -s3.port.iceberg=0 \
-          -s3.cert.file=/etc/s3/node.pem -s3.key.file=/etc/s3/node.pem
+          -s3.cert.file=/etc/s3/s3.pem -s3.key.file=/etc/s3/s3.pem
     environment:
       WEED_MASTER_VOLUME_GROWTH_COPY_1: 1 # with more, one of the first puts can take 13 seconds
     user: "1000"
