@@ -1,4 +1,4 @@
-"""The checked settings that all clients have. `produce/config.py` and `consume/config.py` add those of their clients.
+"""The checked settings that all clients have. The `config.py` of `produce`, `consume` and `share` add to them.
 
 They are checked when a client is created. For an invalid value, KafkaConfigurationError names the argument, its value
 and what is allowed.

@@ -25,8 +25,8 @@ from ..proto.errors import IllegalStateError, KafkaError
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
 from .confluent_serializers import ContextCalls, refuse_async
-from .consume.config import share_consumer_config
 from .network.waiter import Waiter
+from .share.config import share_consumer_config
 from .share.job import Job, Receipt, setter_of
 from .share.runtime import ShareRuntime
 from .share.share_core import UNCLAIMED_MS, Taker

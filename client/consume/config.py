@@ -1,4 +1,4 @@
-"""The checked settings of consumers and share consumers. `client/arguments.py` declares and describes each one."""
+"""The checked settings of a consumer. `client/arguments.py` declares and describes each one."""
 
 from __future__ import annotations
 
@@ -10,13 +10,11 @@ from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
     ConsumerArguments,
     Deserializer,
-    ShareConsumerArguments,
     invalid,
 )
 from ..config import CommonConfig, common_values
 from ..strategies.assignors import Assignor, RangePartitionAssignor, RoundRobinPartitionAssignor
 from ..strategies.sticky_assignor import CooperativeStickyAssignor, StickyPartitionAssignor
-from ..structs import LostJob
 
 _FETCH_SIZE_MAX: Final = 15 * 1024 * 1024
 """The most that a consumer asks for. A response can exceed this by one batch, and must still fit into a gRPC message.
@@ -62,24 +60,6 @@ class ConsumerConfig(CommonConfig):
     exclude_internal_topics: bool
 
 
-@dataclass(frozen=True, slots=True)
-class ShareConsumerConfig(CommonConfig):
-    """The checked arguments of a share consumer."""
-
-    group_id: str
-    key_deserializer: Deserializer | None
-    value_deserializer: Deserializer | None
-    concurrency: int | None
-    suppress: tuple[type[Exception], ...]
-    on_lost: Callable[[LostJob], object] | None
-    job_timeout_ms: float
-    max_prefetch: int
-    consumer_timeout_ms: float
-    default_api_timeout_ms: int
-    metadata_max_age_ms: int
-    retry_backoff_ms: int
-
-
 def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
     """Checks the arguments of a consumer. :raises KafkaConfigurationError: names the argument that is not valid"""
     values = common_values("Consumer", ConsumerArguments, arguments)
@@ -112,13 +92,3 @@ def _assignors(strategy: Any) -> tuple[Assignor, ...]:
     if not made or len({assignor.name for assignor in made}) < len(made):
         raise invalid("partition_assignment_strategy", strategy, "a list with at least one assignor and no duplicates")
     return tuple(made)
-
-
-def share_consumer_config(arguments: Mapping[str, Any]) -> ShareConsumerConfig:
-    """Checks the arguments of a share consumer. :raises KafkaConfigurationError: names the one that is not valid"""
-    if "auto_offset_reset" in arguments:
-        raise KafkaConfigurationError("auto_offset_reset: set the group's share.auto.offset.reset instead")
-    values = common_values("ShareConsumer", ShareConsumerArguments, arguments)
-    if values["group_id"] is None:
-        raise KafkaConfigurationError("group_id: a ShareConsumer needs the name of its share group")
-    return ShareConsumerConfig(**values)

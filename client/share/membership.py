@@ -21,10 +21,10 @@ from ...proto.errors import (
     UnknownServerError,
 )
 from ...transport.cancellation import end_tasks
-from ..consume.config import ShareConsumerConfig
 from ..network.backoff import Backoff
 from ..network.cluster_client import ClusterClient
 from ..structs import BrokerAddress
+from .config import ShareConsumerConfig
 from .job_stream import JobStream
 
 logger = logging.getLogger(__name__)

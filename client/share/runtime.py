@@ -21,10 +21,10 @@ from ...proto import records_pb2 as pb
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError, RequestTimedOutError
 from ...transport.cancellation import end_tasks
 from ...transport.shielding import shielded
-from ..consume.config import ShareConsumerConfig
 from ..network.loop_thread import loop_thread
 from ..network.system_clock import SystemClock
 from ..structs import LostJob
+from .config import ShareConsumerConfig
 from .job_stream import JobStream
 from .membership import Membership
 from .session import Delivery, Session

@@ -14,8 +14,9 @@ import pytest
 from klamm import client
 from klamm.client import CommonArguments, ConsumerArguments, ProducerArguments, ShareConsumerArguments
 from klamm.client.config import CommonConfig, admin_config
-from klamm.client.consume.config import consumer_config, share_consumer_config
+from klamm.client.consume.config import consumer_config
 from klamm.client.produce.config import producer_config
+from klamm.client.share.config import share_consumer_config
 
 KINDS = [
     ("Admin", CommonArguments, admin_config),
