@@ -69,7 +69,8 @@ class TransactionEars:
                 )
                 if move is not None:
                     self._states[named["leader_epoch"], move[2].producer_id] = move[2].state
-                    self._decided(*move)
+                    if not is_deposed:  # what a replaced leader appends is never acknowledged, and decides nothing
+                        self._decided(*move)
         self._written(log)
         return appended
 
