@@ -30,6 +30,7 @@ from klamm.client.admin.security import ClientQuota
 from klamm.deploy.local import LocalCluster
 from klamm.deploy.machine.client_settings import settings_path
 from klamm.deploy.machine.standing_cluster import ClusterPlan, StandingCluster
+from klamm.testing import Kit
 from PIL import Image
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
@@ -595,6 +596,54 @@ def test_records_that_cannot_be_repaired_are_given_up(browser: Browser, tmp_path
             dialog.get_by_label("Type the name").fill("ledger")
             dialog.get_by_role("button", name="Give up").click()
             expect(page.locator("#notice")).to_contain_text("Gave up the offsets 1 to 1")
+
+
+def repair(browser: Browser, klamm: Kit, folder: Path, button: str) -> None:
+    """Presses a button on the page of the topic "ledger", and confirms it."""
+    with (
+        console(folder, "--bootstrap-servers", klamm.grpc_bootstrap_servers) as address,
+        browser.new_context() as context,
+    ):
+        page = context.new_page()
+        page.goto(address)
+        page.goto(f"{page.url.rstrip('/')}/topics/ledger")
+        dialog = open_dialog(page, f"{button} of partition 0…")
+        dialog.get_by_label("Type the name").fill("ledger")
+        dialog.get_by_role("button", name=button).click()
+        expect(page.locator("#notice")).to_contain_text("ledger-0")
+
+
+def wait_for_advice(klamm: Kit, command: str) -> None:
+    klamm.wait_until(lambda: any(command in each.message for each in klamm.cluster.describe().reported.faults))
+
+
+@pytest.mark.klamm(brokers=1, bucket=True)
+def test_records_that_are_damaged_in_the_bucket_are_deleted(browser: Browser, klamm: Kit, tmp_path: Path) -> None:
+    ledger = klamm.topic("ledger")
+    ledger.seed(["old"])
+    ledger.move_to_bucket()
+    ledger.seed(["new"])
+    klamm.bucket.damage("ledger")
+    with pytest.raises(TimeoutError, match="checksum"):
+        ledger.records(timeout_s=1)
+    wait_for_advice(klamm, "topics trim")
+    repair(browser, klamm, tmp_path, "Delete the oldest records")
+    assert [record.text for record in ledger.records()] == ["new"]
+
+
+@pytest.mark.klamm(brokers=3)
+def test_a_replica_that_lacks_records_is_elected(browser: Browser, klamm: Kit, tmp_path: Path) -> None:
+    ledger = klamm.topic("ledger", replicas=2, settings={"min.insync.replicas": 1})
+    ledger.seed(["on both"])
+    with Admin(bootstrap_servers=klamm.grpc_bootstrap_servers) as admin:
+        leader, follower = admin.describe_topics(["ledger"])[0].partitions[0].replicas
+    klamm.cluster.kill(follower)
+    ledger.seed(["only on the leader"])
+    klamm.cluster.kill(leader)
+    klamm.cluster.restart(follower)
+    wait_for_advice(klamm, "elect-leaders")
+    repair(browser, klamm, tmp_path, "Elect a leader")
+    assert (ledger.leader(), [record.text for record in ledger.records()]) == (follower, ["on both"])
 
 
 def test_buttons_have_the_rights_of_the_visitor(browser: Browser, tmp_path: Path) -> None:
