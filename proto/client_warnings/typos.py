@@ -8,6 +8,7 @@ from typing import Final
 
 _WORD_LENGTH_MIN: Final = 5
 """Shorter words often differ in one letter on purpose: "events-eu" and "events-es"."""
+_PLURAL_LENGTH_MIN: Final = 4
 _SEPARATOR: Final = re.compile(r"[-._]")
 
 
@@ -29,7 +30,8 @@ def _is_typo(name: str, topic: str) -> bool:
 def _is_one_slip(word: str, other: str) -> bool:
     """True for one letter that is missing, wrong, or swapped with the next."""
     shorter, longer = sorted((word, other), key=len)
-    if len(longer) < _WORD_LENGTH_MIN or not (word.isalpha() and other.isalpha()):
+    length_min = _PLURAL_LENGTH_MIN if longer == f"{shorter}s" else _WORD_LENGTH_MIN
+    if len(longer) < length_min or not (word.isalpha() and other.isalpha()):
         return False
     same = next((at for at, letter in enumerate(shorter) if letter != longer[at]), len(shorter))
     shorter, longer = shorter[same:], longer[same:]

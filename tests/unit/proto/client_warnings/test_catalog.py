@@ -43,6 +43,10 @@ def test_a_typing_error_is_recognized(name: str) -> None:
     assert meant_topic(name, ["payments", "orders", "shop-invoices"]) in ("orders", "shop-invoices")
 
 
+def test_a_short_name_is_recognized_by_its_plural() -> None:
+    assert (meant_topic("job", ["jobs"]), meant_topic("app-logs", ["app-log"])) == ("jobs", "app-log")
+
+
 @pytest.mark.parametrize(
     ("name", "topic"),
     [
@@ -50,6 +54,7 @@ def test_a_typing_error_is_recognized(name: str) -> None:
         ("orders2", "orders"),
         ("orders-1", "orders-2"),
         ("orders-eu", "orders-es"),
+        ("clicks-io", "clicks-ios"),
         ("topicA", "topicB"),
         ("topicB", "topic"),
         ("orders-retry", "orders"),
