@@ -13,8 +13,6 @@ DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
 COPY_RECORD: Final = "errors.deadletterqueue.copy.record.enable"
 TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 """A setting of topics."""
-PROGRESS_PREFIX: Final = "klamm-sent-back."
-"""With the name of a queue, this is the consumer group and the transactional id that send dead letters back."""
 
 DEFAULTS: Final = {
     START: "earliest",

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from ...cluster.confirmed_clock import confirmed_wall_ms
+from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset, TopicPartition
 from ..coordination.append_errors import error_of_append
@@ -163,7 +164,8 @@ class OffsetRemoval:
 
     def _rule_of(self, entry: GroupEntry) -> ExpiryRule | None:
         group = entry.machine
-        if not group.may_expire:
+        # Dead letters are kept longer than offsets. Without the offsets, a retry would run finished jobs again.
+        if not group.may_expire or group.group_id.startswith(PROGRESS_PREFIX):
             return None
         retention_ms, since_ms = self._config.offsets_retention_ms, group.offsets_expire_since_ms
         return ExpiryRule(retention_ms, since_ms, group.is_subscribed_to, self._added_age_ms)

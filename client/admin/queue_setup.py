@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Final
 
+from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
@@ -24,7 +25,6 @@ from ..queue_settings import (
     DEAD_LETTER_TOPIC,
     DEFAULTS,
     LOCK,
-    PROGRESS_PREFIX,
     TAKES_DEAD_LETTERS,
     dead_letter_topic_of,
 )

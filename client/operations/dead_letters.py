@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from ...proto import dead_letter_headers as names
+from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import KafkaError, UnknownTopicIdError
 from ...proto.identifiers import TopicPartition
-from ..queue_settings import DEAD_LETTER_TOPIC, PROGRESS_PREFIX
+from ..queue_settings import DEAD_LETTER_TOPIC
 from ..structs import ConsumerRecord
 from .queues import queue_settings
 from .reading import partitions_of, read_records

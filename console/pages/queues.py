@@ -16,8 +16,9 @@ from ...client.operations import queues
 from ...client.operations.dead_letters import origin_of
 from ...client.operations.queues import Backlog, attempts_text, backlog_of
 from ...client.operations.units import shown_value
-from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, PROGRESS_PREFIX, dead_letter_topic_of
+from ...client.queue_settings import DEAD_LETTER_TOPIC, DEFAULTS, dead_letter_topic_of
 from ...proto import dead_letter_headers
+from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import GroupIdNotFoundError, KafkaError
 from ...proto.problems import retention_warnings
 from ..records.contents import ShownRecord

@@ -349,6 +349,17 @@ def test_offsets_of_a_simple_group_expire_each_after_its_own_commit() -> None:
     run(scenario)
 
 
+def test_the_offsets_that_mark_retried_dead_letters_do_not_expire() -> None:
+    async def scenario(under_test: CoordinatorUnderTest) -> None:
+        for group in ("mailers", "klamm-sent-back.mailers"):
+            await under_test.coordinator.commit_offsets(commit_request(group, {("t", 0): 1}))
+        await asyncio.sleep(8 * 24 * 3600)
+        assert await committed(under_test, "mailers") == {}
+        assert await committed(under_test, "klamm-sent-back.mailers") == {("t", 0): 1}
+
+    run(scenario)
+
+
 @pytest.mark.slow
 def test_offsets_of_an_empty_group_expire_together_once_it_is_empty_long_enough() -> None:
     async def scenario(under_test: CoordinatorUnderTest) -> None:
