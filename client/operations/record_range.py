@@ -50,7 +50,10 @@ def parse_offset_range(text: str, now_ms: int) -> RecordRange:
     start = START if last and not first else _position(first)
     end = _position(last) if last else None
     if start is None or (last and end is None):
-        raise ValueError(f"{text!r} must be start, end, an offset, -N, +N, or a range such as 5:7 or :end")
+        raise ValueError(
+            f"{text!r} must be start, end, an offset, -N, +N, a range such as 5:7 or :end, or a time after @, such as "
+            "@-1h or @2026-01-31"
+        )
     return _checked(RecordRange(start, end), text)
 
 

@@ -249,7 +249,7 @@ def test_the_samples_of_the_page(klamm: Kit, tmp_path: Path) -> None:
         sample("frames-engines"),
         "assert len(in_pandas) == 3 and sorted(totals) == [('ann', 6), ('bob', 1)]",
         sample("frames-ranges"),
-        "assert [pl.DataFrame(each).height for each in (last_hour, last_two, current)] == [3, 2, 2]",
+        "assert [pl.DataFrame(each).height for each in (last_hour, one_day, last_two, current)] == [3, 0, 2, 2]",
         sample("frames-write"),
         "assert pl.DataFrame(scan('totals'))['total'].sum() == pl.DataFrame(scan('orders-copy'))['count'].sum() == 7",
         sample("frames-kafka", url | {"127.0.0.1:9092": klamm.bootstrap_servers}),
