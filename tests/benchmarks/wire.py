@@ -27,6 +27,7 @@ REQUEST_TIMEOUT: Final = timedelta(seconds=30)
 """Both times are the defaults of Java's producer."""
 SOCKET_SECONDS_MAX: Final = 60
 METADATA_SECONDS_MAX: Final = 10
+_NOT_LEADER_OR_FOLLOWER: Final = 6
 
 Partition = tuple[str, int]
 Address = tuple[str, int]
@@ -95,10 +96,7 @@ def one_record_requests(leaders: Sequence[tuple[Address, int]], topic: str, coun
         for address, partition in leaders:
             connection = stack.enter_context(connect(address))
             frames[connection] = _produce_frame([(topic, partition)], b"x" * 100, 1)
-            connection.sendall(frames[connection])
-            response = read_frame(connection)
-            if decode_response("produce", PRODUCE_VERSION, response[8:]).responses[0].partition_responses[0].error_code:
-                raise ClientError(f"the first record for {topic}-{partition} was refused")
+            response = _first_response(connection, frames[connection])
             connection.settimeout(None)  # with a timeout, each read and write would need another system call
             selector.register(connection, selectors.EVENT_READ, connection)
         unsent, answered, partial_bytes, began = count, 0, dict.fromkeys(frames, 0), time.monotonic()
@@ -119,6 +117,20 @@ def one_record_requests(leaders: Sequence[tuple[Address, int]], topic: str, coun
                     unsent -= more
                     connection.sendall(frames[connection] * more)
         return time.monotonic() - began
+
+
+def _first_response(connection: socket.socket, request_frame: bytes) -> bytes:
+    """Kafka names the leader of a new partition in its metadata before that broker takes records for it."""
+    deadline = time.monotonic() + METADATA_SECONDS_MAX
+    while True:
+        connection.sendall(request_frame)
+        response = read_frame(connection)
+        error = decode_response("produce", PRODUCE_VERSION, response[8:]).responses[0].partition_responses[0].error_code
+        if not error:
+            return response
+        if error != _NOT_LEADER_OR_FOLLOWER or time.monotonic() > deadline:
+            raise ClientError(f"the first record was refused with {error!r}")
+        time.sleep(RETRY_SECONDS)
 
 
 def create_any_topic(addresses: Sequence[Address], prefix: str) -> str:
