@@ -73,19 +73,19 @@ def parse_arguments(words: Sequence[str]) -> tuple[argparse.Namespace, list[Row]
     parser = _parser()
     given = parser.parse_intermixed_args(words)
     given.before_build = given.before_build or given.build
-    default = "comparison" if given.kafka else "costs" if given.before else "quick"
+    default = "page" if given.publish else "comparison" if given.kafka else "costs" if given.before else "quick"
     keys = {key for name in given.rows or [default] for key in table.SETS.get(name, (name,))}
     if unknown := keys - table.BY_KEY.keys():
         parser.error(f"there is no row {', '.join(sorted(unknown))}; --help lists the rows")
     rows = [row for row in table.ROWS if row.key in keys]
-    if given.kafka and (klamm_only := [row.key for row in rows if row.klamm_only]):
+    if given.kafka and not given.publish and (klamm_only := [row.key for row in rows if row.klamm_only]):
         parser.error(f"Apache Kafka cannot run {', '.join(klamm_only)}")
     if given.publish:
         if given.scale != 1 or given.before or given.settings:
             parser.error("--publish cannot be combined with --scale, --before or --settings")
-        is_comparison = keys <= set(table.SETS["comparison"]) and given.kafka and given.build == COMPILED
-        if not is_comparison and keys != set(table.SETS["scaling"]):
-            parser.error("--publish needs the rows 'scaling', or rows of 'comparison' with --kafka --build compiled")
+        is_page = keys <= set(table.SETS["page"]) and given.kafka and given.build == COMPILED
+        if not is_page and (given.kafka or keys != set(table.SETS["scaling"])):
+            parser.error("--publish needs the rows 'scaling', or rows of 'page' with --kafka --build compiled")
     return given, rows
 
 
@@ -114,7 +114,7 @@ def _parser() -> argparse.ArgumentParser:
         help="a setting for the brokers of the working tree only; can be repeated",
     )
     add("--scale", type=float, default=1.0, help="the share of each row's work, such as 0.1 (default: 1)")
-    add("--publish", action="store_true", help="write the results into docs/")
+    add("--publish", action="store_true", help="write the results into docs/ (default rows: page)")
     length = parser.add_mutually_exclusive_group()
     length.add_argument("--rounds", type=int, default=5, help="how often each row runs (default: %(default)s)")
     length.add_argument("--minutes", type=float, help="run as many rounds as fit into this time, and at least one")

@@ -44,7 +44,8 @@ class Driver:
     def _run_round(self, round_number: int, sides: Sequence[Side]) -> None:
         for group in _groups(self._rows):
             log(f"round {round_number}: {' '.join(row.key for row in group)}")
-            for together in [sides] if group[0].brokers == 1 else [[side] for side in sides]:
+            able = [side for side in sides if side.python or not group[0].klamm_only]
+            for together in [able] if group[0].brokers == 1 else [[side] for side in able]:
                 self._run_group(group, together)
             for row in group:
                 self.results[row.key].rounds += 1

@@ -29,11 +29,27 @@ Results = Mapping[str, RowResult]
 
 
 class Line(NamedTuple):
-    """A line of the table in performance.md, and a bar of its chart."""
+    """A line of a table in performance.md."""
 
     key: str
     figure: str
     name: str
+    other: str | None = None
+    """For a row that measures another tool beside Klamm, the figure of that tool."""
+
+    def measured(self, result: RowResult) -> tuple[str, list[float], list[float]]:
+        """Returns the unit, Klamm's samples, and those that they are compared with."""
+        ours = result.figures.get(self.figure, {})
+        theirs = result.figures.get(self.other, {}).get(KLAMM, []) if self.other else ours.get(KAFKA, [])
+        return result.units.get(self.figure, ""), ours.get(KLAMM, []), theirs
+
+    def advantage(self, result: RowResult) -> float | None:
+        """Returns how many times better Klamm's median is, or None if one of the medians is missing or zero."""
+        unit, *samples = self.measured(result)
+        ours, theirs = (median(each or [0]) for each in samples)
+        if not ours or not theirs:
+            return None
+        return ours / theirs if unit.endswith("/s") else theirs / ours
 
 
 LINES: Final = (
@@ -48,14 +64,37 @@ LINES: Final = (
     Line("transactions", "1 KB", "produce in transactions of 100 ms"),
     Line("consume", "1 consumer", "consume, one broker"),
     Line("requests", "1 in flight", "one 100 B record at a time, one broker"),
-    Line("sdk", "produce", "Klamm's producer against confluent-kafka"),
-    Line("sdk", "consume", "Klamm's consumer against confluent-kafka"),
+    Line("sdk", "produce", "Klamm's producer against confluent-kafka on Kafka"),
+    Line("sdk", "consume", "Klamm's consumer against confluent-kafka on Kafka"),
+    Line("share-3", "confluent-kafka", "consume in a share group"),
+    Line("share-3", "one at a time", "accept one job at a time"),
+    Line("catch-up", "throughput", "consume from a slow bucket, one broker"),
     Line("memory", "10 s after 1 GB, shared pages once", "memory after 1 GB, shared pages once"),
     Line("start", "start to first acked record", "start a new cluster"),
     Line("many-partitions", "restart", "restart with 5,000 partitions"),
     Line("leader-failover", "kill to next acked record", "failover after kill -9 of a leader"),
     Line("controller-failover", "kill to next created topic", "failover after kill -9 of the controller"),
 )
+"""The table that compares Klamm with Apache Kafka, and the bars of the chart."""
+TOOL_LINES: Final = (
+    Line("sdk", "produce", "Klamm's producer against confluent-kafka", "produce with confluent-kafka"),
+    Line("sdk", "consume", "Klamm's consumer against confluent-kafka", "consume with confluent-kafka"),
+    *(
+        Line("dramatiq", f"{figure}, Klamm", f"Dramatiq {load}, against Valkey", f"{figure}, Valkey")
+        for figure, load in (("backlog, worked off", "with a backlog"), ("50 jobs/s, all processes", "at 50 jobs/s"))
+    ),
+    *(
+        Line(
+            "migrate", f"{figure}, klamm migrate", f"`migrate` against MirrorMaker 2, {what}", f"{figure}, MirrorMaker"
+        )
+        for figure, what in (("time of the copy", "time"), ("copier's peak memory", "memory"))
+    ),
+    Line("scan", "Avro, scan", "`scan` of Avro against the usual loop", "Avro, the usual way"),
+    Line("scan", "Avro, scan", "`scan` of Avro against a tuned loop", "Avro, an expert's loop"),
+    Line("scan", "JSON, scan", "`scan` of JSON against a tuned loop", "JSON, an expert's loop"),
+    Line("write", "Avro, write", "`write` of Avro against the usual loop", "Avro, the usual way"),
+)
+"""The table that compares Klamm with other tools."""
 
 
 class IncompleteError(Exception):
@@ -79,26 +118,26 @@ def publish(results: Results) -> None:
 
 
 def write_performance(page: Path, new: Results) -> None:
-    """Writes the table, the chart and the samples. Rows that are not in `new` keep their published results.
+    """Writes the tables, the chart and the samples. Rows that are not in `new` keep their published results.
 
     :raises IncompleteError: the rows have not all been measured on one machine and one build. Nothing is written.
     """
     known = {**load(page.with_suffix(".json")), **new}
-    results = {key: known[key] for key in SETS["comparison"] if key in known}
+    results = {key: known[key] for key in SETS["page"] if key in known}
     latest = max(results.values(), key=lambda result: result.measured).environment
     missing = [
         key
-        for key in SETS["comparison"]
+        for key in SETS["page"]
         if key not in results
         or results[key].environment != latest
-        or not all(_advantage(results[key], line.figure) for line in LINES if line.key == key)
+        or not all(line.advantage(results[key]) for line in (*LINES, *TOOL_LINES) if line.key == key)
     ]
     if missing:
         raise IncompleteError(f"these rows must still be measured on this machine and build: {' '.join(missing)}")
     rounds = mode(results[line.key].rounds for line in LINES)
     first = results[LINES[0].key]
     parts = [
-        _table(("work", "unit", "Klamm", "Apache Kafka", "advantage"), _comparison(results, rounds)),
+        _table(("work", "unit", "Klamm", "Apache Kafka", "advantage"), _comparison(LINES, results, rounds)),
         f"Medians (lowest..highest) of {_rounds(rounds)} unless a line says otherwise, {_conditions(first)}, "
         f"and Apache Kafka {first.environment['Apache Kafka']}.",
         _other_losses(results),
@@ -106,28 +145,23 @@ def write_performance(page: Path, new: Results) -> None:
     if failures := sum(len(result.errors) for result in results.values()):
         parts.append(f"Failed runs, which that file lists too: {failures}.")
     _replace(page, "comparison", parts)
-    bars = [Bar(line.name, _advantage(results[line.key], line.figure) or 1.0) for line in LINES]
+    head = ("work", "unit", "Klamm", "the other tool", "advantage")
+    _replace(page, "tools", [_table(head, _comparison(TOOL_LINES, results, rounds))])
+    bars = [Bar(line.name, line.advantage(results[line.key]) or 1.0) for line in LINES]
     chart = bar_chart("How many times better Klamm is than Apache Kafka", bars)
     page.with_suffix(".svg").write_text(chart, encoding="utf-8")
     save(page.with_suffix(".json"), results)
 
 
-def _advantage(result: RowResult, figure: str) -> float | None:
-    """Returns how many times better Klamm's median is than Kafka's, or None if one of them is missing or zero."""
-    klamm, kafka = (median(result.figures.get(figure, {}).get(side) or [0]) for side in (KLAMM, KAFKA))
-    if not klamm or not kafka:
-        return None
-    return klamm / kafka if result.units[figure].endswith("/s") else kafka / klamm
-
-
-def _comparison(results: Results, usual_rounds: int) -> Iterator[Sequence[str]]:
-    for key, figure, name in LINES:
-        result = results[key]
-        advantage = _advantage(result, figure) or 1.0
+def _comparison(lines: Sequence[Line], results: Results, usual_rounds: int) -> Iterator[Sequence[str]]:
+    for line in lines:
+        result = results[line.key]
+        unit, *samples = line.measured(result)
+        advantage = line.advantage(result) or 1.0
         yield (
-            name if result.rounds == usual_rounds else f"{name} ({_rounds(result.rounds)})",
-            result.units[figure],
-            *(spread(result.figures[figure][side]) for side in (KLAMM, KAFKA)),
+            line.name if result.rounds == usual_rounds else f"{line.name} ({_rounds(result.rounds)})",
+            unit,
+            *map(spread, samples),
             f"**{advantage:.2f}**" if advantage < 1 else number(advantage),
         )
 
@@ -139,7 +173,7 @@ def _other_losses(results: Results) -> str:
         (advantage, f"{BY_KEY[key].title}: {figure}")
         for key, result in results.items()
         for figure in result.figures
-        if (key, figure) not in shown and (advantage := _advantage(result, figure))
+        if (key, figure) not in shown and (advantage := Line(key, figure, "").advantage(result))
     ]
     losses = [f"* {name} (**{advantage:.2f}**)" for advantage, name in sorted(others) if round(advantage, 2) < 1]
     text = "[performance.json](performance.json) has all samples, says how each is measured, "

@@ -99,6 +99,7 @@ ROWS: Final = (
 BY_KEY: Final = {row.key: row for row in ROWS}
 SETS: Final = {
     "quick": ("start", "memory", "produce", "consume", "produce-replicated", "requests", "sdk"),
+    "page": (*(row.key for row in COMPARISON), "share-3", "catch-up", "dramatiq", "migrate", "scan", "write"),
     **{
         name: tuple(row.key for row in rows)
         for name, rows in {

@@ -1,4 +1,4 @@
-"""Dramatiq on Klamm and on Valkey. docs/use/dramatiq.md quotes this row."""
+"""Dramatiq on Klamm and on Valkey. docs/internals/performance.md quotes this row."""
 
 from __future__ import annotations
 

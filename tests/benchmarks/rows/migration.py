@@ -1,4 +1,4 @@
-"""`klamm migrate` beside MirrorMaker 2. docs/operations/migration.md quotes this row."""
+"""`klamm migrate` beside MirrorMaker 2. docs/internals/performance.md quotes this row."""
 
 from __future__ import annotations
 

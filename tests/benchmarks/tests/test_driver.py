@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -63,6 +64,13 @@ def test_a_failed_row_has_no_samples_and_the_next_row_gets_a_new_cluster() -> No
     assert events == ["klamm1", "a", "kafka1", "a", "closed", "b", "kafka1", "b", "closed", "closed", "saved"]
     assert (results["a"].errors, results["a"].figures) == (["kafka: KeyError: 'a bug'"], {"figure": {KLAMM: [1.0]}})
     assert (results["b"].errors, results["b"].figures["figure"][KAFKA]) == ([], [1.0])
+
+
+def test_kafka_does_not_run_the_rows_that_only_klamm_can() -> None:
+    sides = [FakeSide(KLAMM, Path("python")), FakeSide(KAFKA)]
+    driver = Driver([make_row("a", 1, alone=True)._replace(klamm_only=True)], sides, 1.0, {})
+    driver.run(1, None, lambda _: None)
+    assert driver.results["a"].figures == {"figure": {KLAMM: [1.0]}}
 
 
 def test_a_cluster_that_does_not_start_fails_only_its_side() -> None:
