@@ -176,7 +176,8 @@ class Campaign:
 
     def _records(self, topic: str, numbers: list[int]) -> Iterator[tuple[bytes, bytes | None, Any]]:
         """A key is used only for a while, so that later records do not hide a mistake."""
-        kinds = _VERSIONS[self._version]
+        version = self._version  # read once, because another thread changes it
+        kinds = _VERSIONS[version]
         fields = [
             {"name": name, "type": kind, "default": "" if kind == "string" else 0} for name, kind in kinds.items()
         ]
@@ -184,7 +185,7 @@ class Campaign:
         found = self._registry.request("POST", f"/subjects/{topic}-value/versions", {"schema": dumps(schema)})
         for number in numbers:
             key, head = b"%d" % (number // 4 + self._chance.randrange(40)), b"\0" + found["id"].to_bytes(4)
-            row = {"n": number << (32 * bool(self._version)), "note": f"no. {number}", "share": number / 8}
+            row = {"n": number << (32 * bool(version)), "note": f"no. {number}", "share": number / 8}
             fastavro.schemaless_writer(data := io.BytesIO(), schema, row)
             good = (key, head + data.getvalue(), tuple(row[name] if name in kinds else None for name in row))
             yield self._chance.choice([*[good] * 8, (key, None, "deleted"), (key, head + b"\xff", "bad")])
