@@ -224,10 +224,26 @@ class KafkaConfigurationError(KafkaError):
     error_code = ErrorCode.INVALID_CONFIG
 
 
+class IllegalArgumentError(KafkaError, ValueError):
+    """An argument of a method has a value that is not allowed."""
+
+    error_code = ErrorCode.INVALID_REQUEST
+
+
+class ArgumentTypeError(KafkaError, TypeError):
+    """An argument of a method has the wrong type."""
+
+    error_code = ErrorCode.INVALID_REQUEST
+
+
 class IllegalStateError(KafkaError):
     """The object is in the wrong state for this call, for example because it is closed."""
 
     error_code = ErrorCode.INVALID_REQUEST
+
+
+class ConsumerStoppedError(IllegalStateError):
+    """The consumer was stopped or closed."""
 
 
 class CommitFailedError(KafkaError):
