@@ -20,6 +20,7 @@ from ..client.environment import REGISTRY_VARIABLE, registry_in_variable, regist
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.standing_cluster import StandingCluster, exists
+from ..proto.errors import KafkaConfigurationError
 from ..schemas.registry_client import (
     RegistryClient,
     RegistryError,
@@ -98,6 +99,8 @@ def known_registry(context: typer.Context, url: str | None, timeout_s: float = T
         else:  # as in `servers_of`, this caller of the app knows no profiles and no folder
             settings = with_login(url, None) if (url := url or registry_in_variable(servers)) else None
         return None if settings is None else RegistryClient(replace(settings, timeout_s=timeout_s))
+    except KafkaConfigurationError:
+        raise
     except ValueError as error:
         raise DeployError(str(error)) from None
     except OSError as error:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..proto.errors import (
     CommitFailedError,
+    ConsumerStoppedError,
     CorruptRecordError,
     FencedInstanceIdError,
     GroupAuthorizationFailedError,
@@ -31,6 +32,7 @@ from ..proto.errors import (
 )
 from ..proto.identifiers import TopicPartition
 from . import errors as errors
+from .errors import IllegalOperation
 from .structs import (
     AbortTransactionSpec,
     BrokerAddress,
@@ -96,6 +98,9 @@ if TYPE_CHECKING:
     from .strategies.sticky_assignor import CooperativeStickyAssignor, StickyPartitionAssignor
     from .transactions import TransactionBlock
 
+    AIOKafkaAdminClient = AsyncAdmin
+    AIOKafkaConsumer = AsyncConsumer
+    AIOKafkaProducer = AsyncProducer
     KafkaAdminClient = Admin
     KafkaConsumer = Consumer
     KafkaProducer = Producer
@@ -118,9 +123,19 @@ _LAZY = {
     ".strategies.sticky_assignor": "CooperativeStickyAssignor StickyPartitionAssignor",
     ".transactions": "TransactionBlock",
 }
-_OTHER_NAMES = {"KafkaAdminClient": "Admin", "KafkaConsumer": "Consumer", "KafkaProducer": "Producer"}
+_OTHER_NAMES = {
+    "AIOKafkaAdminClient": "AsyncAdmin",
+    "AIOKafkaConsumer": "AsyncConsumer",
+    "AIOKafkaProducer": "AsyncProducer",
+    "KafkaAdminClient": "Admin",
+    "KafkaConsumer": "Consumer",
+    "KafkaProducer": "Producer",
+}
 
 __all__ = [
+    "AIOKafkaAdminClient",
+    "AIOKafkaConsumer",
+    "AIOKafkaProducer",
     "AbortTransactionSpec",
     "AccessControlEntry",
     "AccessControlFilter",
@@ -151,6 +166,7 @@ __all__ = [
     "ConsumerGroupMetadata",
     "ConsumerRebalanceListener",
     "ConsumerRecord",
+    "ConsumerStoppedError",
     "CooperativeStickyAssignor",
     "CorruptRecordError",
     "CreatedTopic",
@@ -160,6 +176,7 @@ __all__ = [
     "GroupDescription",
     "GroupIdNotFoundError",
     "GroupListing",
+    "IllegalOperation",
     "IllegalStateError",
     "Job",
     "KafkaAdminClient",

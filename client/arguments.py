@@ -51,6 +51,8 @@ class CommonArguments(SecurityArguments, total=False):
     """The name of the client for the brokers."""
     request_timeout_ms: Annotated[int, _integer(30_000, least=1)]
     """How long to wait for the response to a request. Opening a connection may take a sixth of it, and at least 5 s."""
+    api_version: Annotated[str | tuple[int, ...] | None, Argument(None)]
+    """Ignored. Programs for kafka-python and aiokafka use it to choose a version of Kafka's protocol."""
 
 
 class _RecordClientArguments(CommonArguments, total=False):

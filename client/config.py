@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ..proto.errors import KafkaError
+from ..proto.errors import ArgumentTypeError
 from .arguments import (
     CommonArguments,
     Serializer,
@@ -61,7 +61,7 @@ def admin_config(arguments: Mapping[str, Any]) -> CommonConfig:
 
 
 def as_bytes(what: str, serializer: Serializer | None, content: Any) -> bytes | None:
-    """Returns the serialized key or value. :raises KafkaError: it is neither bytes nor None"""
+    """Returns the serialized key or value. :raises ArgumentTypeError: it is neither bytes nor None"""
     if serializer is not None:
         content = serializer(content)
     if content is None or type(content) is bytes:
@@ -69,12 +69,13 @@ def as_bytes(what: str, serializer: Serializer | None, content: Any) -> bytes | 
     if isinstance(content, bytes | bytearray | memoryview):
         return bytes(content)
     remedy = f"encode it, or set {what}_serializer" if serializer is None else f"{what}_serializer must return bytes"
-    raise KafkaError(f"the {what} must be bytes, but it is {type(content).__name__}; {remedy}")
+    raise ArgumentTypeError(f"the {what} must be bytes, but it is {type(content).__name__}; {remedy}")
 
 
 def common_values(client: str, declaration: type, arguments: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the value of each argument, after the checks that all clients share."""
     values = checked_values(client, declaration, arguments)
     values["bootstrap_servers"] = parse_bootstrap_servers(values["bootstrap_servers"])
+    del values["api_version"]
     check_security(values)
     return values

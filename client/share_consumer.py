@@ -21,7 +21,7 @@ from contextlib import AbstractContextManager, suppress
 from types import TracebackType
 from typing import Any, Self, Unpack
 
-from ..proto.errors import IllegalStateError, KafkaError
+from ..proto.errors import IllegalArgumentError, IllegalStateError, KafkaError
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
 from .confluent_serializers import ContextCalls, refuse_async
@@ -333,5 +333,5 @@ def _is_suppressed(job: Job, error: BaseException) -> bool:
 def _topic_names(topics: Iterable[str]) -> list[str]:
     names = [topics] if isinstance(topics, str) else list(topics)
     if not names or not all(isinstance(name, str) and name for name in names):
-        raise KafkaError(f"subscribe: pass the names of one or more topics, not {names!r}")
+        raise IllegalArgumentError(f"subscribe: pass the names of one or more topics, not {names!r}")
     return names

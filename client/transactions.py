@@ -14,9 +14,11 @@ from typing import TYPE_CHECKING, Final
 from weakref import ReferenceType, WeakSet
 
 from ..proto.errors import (
+    ArgumentTypeError,
     CommitFailedError,
     ErrorCode,
     GroupAuthorizationFailedError,
+    IllegalArgumentError,
     IllegalStateError,
     InvalidTxnStateError,
     KafkaError,
@@ -127,7 +129,7 @@ class Transactions:
         given = offsets_given(offsets)
         member = ConsumerGroupMetadata(group_metadata) if isinstance(group_metadata, str) else group_metadata
         if not isinstance(member, ConsumerGroupMetadata) or not member.group_id:
-            raise KafkaError(
+            raise IllegalArgumentError(
                 "send_offsets_to_transaction: group_metadata must be consumer.group_metadata() of a consumer with a "
                 f"group_id, not {group_metadata!r}"
             )
@@ -354,7 +356,7 @@ class AsyncTransactionBlock(TransactionBlock):
 
 def _reads_of(consumer: ConsumerBase) -> TransactionalReads:
     if not hasattr(consumer, "transactional_reads"):
-        raise KafkaError(f"transaction: {consumer!r} is not a consumer of this client")
+        raise ArgumentTypeError(f"transaction: {consumer!r} is not a consumer of this client")
     return consumer.transactional_reads()
 
 

@@ -218,7 +218,7 @@ class NodeNotReadyError(RetriableError):
     error_code = ErrorCode.BROKER_NOT_AVAILABLE
 
 
-class KafkaConfigurationError(KafkaError):
+class KafkaConfigurationError(KafkaError, ValueError):
     """An argument of a client or a setting in a configuration file is not valid."""
 
     error_code = ErrorCode.INVALID_CONFIG

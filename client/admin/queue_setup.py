@@ -12,8 +12,8 @@ from ...proto.dead_letter_headers import PROGRESS_PREFIX
 from ...proto.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
+    IllegalArgumentError,
     InvalidConfigurationError,
-    KafkaError,
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
@@ -146,7 +146,9 @@ async def _ensure(
     changes = {key: value for key, value in wanted.items() if own.get(key) != value}
     dead_letters, is_new = wanted[DEAD_LETTER_TOPIC], False
     if dead_letters in topics:
-        raise KafkaError(f"{dead_letters!r} cannot be both a topic of the queue and that for its dead letters")
+        raise IllegalArgumentError(
+            f"{dead_letters!r} cannot be both a topic of the queue and that for its dead letters"
+        )
     if changes:
         checked = ConfigResource(group.resource_type, name, {**changes, DEAD_LETTER_TOPIC: ""})
         await admin.alter_configs([checked], validate_only=True)

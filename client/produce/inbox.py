@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from ...proto.delays import DELIVER_AFTER, INBOX_SUFFIX, delay_seconds, setup_advice
-from ...proto.errors import InvalidTopicError, KafkaError, KafkaTimeoutError
+from ...proto.errors import IllegalArgumentError, InvalidTopicError, KafkaError, KafkaTimeoutError
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..structs import Headers
 
@@ -23,7 +23,9 @@ def to_inbox(
 ) -> tuple[str, Headers, int]:
     """The topic, the headers and the partition to send with. :raises KafkaError: the arguments are not valid"""
     if partition is not None or (delay is not None and at is not None):
-        raise KafkaError("give only one of delay, at and partition: the key of a delayed record chooses its partition")
+        raise IllegalArgumentError(
+            "give only one of delay, at and partition: the key of a delayed record chooses its partition"
+        )
     now_s = time.time()
     if at is None:
         due_s = now_s + delay_seconds(delay)
@@ -31,7 +33,7 @@ def to_inbox(
         due_s = max(0.0, at.timestamp())
         delay_seconds(max(0.0, due_s - now_s))
     else:
-        raise KafkaError(f"at must be a datetime with a time zone; it is {at!r}")
+        raise IllegalArgumentError(f"at must be a datetime with a time zone; it is {at!r}")
     kept = [each for each in headers or () if not isinstance(each, tuple) or each[:1] != (DELIVER_AFTER,)]
     return topic + INBOX_SUFFIX, [*kept, (DELIVER_AFTER, b"%d" % math.ceil(due_s * 1000))], 0
 

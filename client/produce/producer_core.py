@@ -14,7 +14,9 @@ from operator import index as as_integer
 from typing import Any, Final, TypeVar
 
 from ...proto.errors import (
+    ArgumentTypeError,
     ErrorCode,
+    IllegalArgumentError,
     IllegalStateError,
     KafkaError,
     KafkaTimeoutError,
@@ -149,7 +151,7 @@ class ProducerCore:
         sticky = None
         if partition is not None:
             if not 0 <= (partition := as_integer(partition)) < known.partition_count:
-                raise KafkaError(
+                raise IllegalArgumentError(
                     f"topic {topic!r} has no partition {partition}; its partitions are 0 to {known.partition_count - 1}"
                 )
             queue = known.queues[partition]
@@ -313,7 +315,7 @@ class ProducerCore:
         partitions = list(range(known.partition_count))
         chosen = partitioner(key, partitions, known.available)
         if chosen not in partitions:
-            raise KafkaError(f"the partitioner returned {chosen!r}, which is not a partition of the topic")
+            raise IllegalArgumentError(f"the partitioner returned {chosen!r}, which is not a partition of the topic")
         return int(chosen)
 
     def _check_size(self, key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]]) -> None:
@@ -498,8 +500,8 @@ def _checked_headers(headers: Sequence[Any]) -> list[tuple[str, bytes | None]]:
     checked = []
     for header in headers:
         if not isinstance(header, tuple) or len(header) != 2 or not isinstance(header[0], str):
-            raise KafkaError(f"header {header!r} must be a tuple of a string and bytes")
+            raise ArgumentTypeError(f"header {header!r} must be a tuple of a string and bytes")
         if header[1] is not None and not isinstance(header[1], bytes):
-            raise KafkaError(f"the value of header {header[0]!r} must be bytes, not {type(header[1]).__name__}")
+            raise ArgumentTypeError(f"the value of header {header[0]!r} must be bytes, not {type(header[1]).__name__}")
         checked.append(header)
     return checked

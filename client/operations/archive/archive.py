@@ -516,6 +516,8 @@ def _read_manifest(path: Path) -> tuple[Manifest | None, bool]:
         return manifest, is_intact
     except (FileNotFoundError, NotADirectoryError):
         return None, False
+    except KafkaConfigurationError:
+        raise
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise KafkaConfigurationError(f"{path} is not a Klamm backup: {error}") from error
     except OSError as error:
