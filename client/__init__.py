@@ -6,6 +6,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from ..proto.errors import (
+    BadRecordError,
     CommitFailedError,
     ConsumerStoppedError,
     CorruptRecordError,
@@ -22,6 +23,8 @@ from ..proto.errors import (
     OffsetOutOfRangeError,
     ProducerFencedError,
     SaslAuthenticationFailedError,
+    SchemaRegistryError,
+    SchemaRegistryUnavailableError,
     TopicAlreadyExistsError,
     TopicAuthorizationFailedError,
     TransactionAbortableError,
@@ -146,6 +149,7 @@ __all__ = [
     "AsyncConsumer",
     "AsyncProducer",
     "AsyncShareConsumer",
+    "BadRecordError",
     "BrokerAddress",
     "BrokerInfo",
     "BrokerTraffic",
@@ -217,6 +221,8 @@ __all__ = [
     "ResourceType",
     "RoundRobinPartitionAssignor",
     "SaslAuthenticationFailedError",
+    "SchemaRegistryError",
+    "SchemaRegistryUnavailableError",
     "SetAsideChunk",
     "SetAsideInfo",
     "ShareConsumer",

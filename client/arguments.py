@@ -28,9 +28,9 @@ _INT32_MAX: Final = 2**31 - 1
 _NAME_LENGTH_MAX: Final = 249
 
 Serializer = Callable[[Any], bytes | Awaitable[bytes | None] | None]
-"""The only async serializers allowed are confluent-kafka's, and only in an `AsyncProducer`."""
-Deserializer = Callable[[Any], Any]
-"""It gets bytes, or None. With `bytes | None` here, type checkers would refuse `json.loads` and `bytes.decode`."""
+"""Only an `AsyncProducer` takes an async one."""
+Deserializer = Callable[[bytes], Any]
+"""It is not called for a missing key or value."""
 Servers = str | Iterable[str] | None
 Acks = Literal["all", -1, 0, 1]
 Compression = Literal[None, "none", "gzip", "snappy", "lz4", "zstd"]
@@ -65,10 +65,10 @@ class _RecordClientArguments(CommonArguments, total=False):
 class ProducerArguments(_RecordClientArguments, total=False):
     """The arguments of `Producer` and `AsyncProducer`."""
 
-    key_serializer: Annotated[Serializer | SerializerObject | None, _function()]
+    key_serializer: Annotated[Serializer | SerializerObject | None, Argument(None)]
     """Turns keys into bytes. None: they are bytes."""
-    value_serializer: Annotated[Serializer | SerializerObject | None, _function()]
-    """Turns values into bytes: a function, or a serializer of confluent-kafka. None: they are bytes."""
+    value_serializer: Annotated[Serializer | SerializerObject | None, Argument(None)]
+    """Turns values into bytes: a function, or an object of confluent-kafka or kafka-python. None: they are bytes."""
     partitioner: Annotated[Partitioner | None, _function()]
     """Gets the key, all partitions and the available ones, and returns one. None: as Kafka's Java client does."""
     acks: Annotated[Acks, Argument("all", _check_acks)]
@@ -102,10 +102,10 @@ class ProducerArguments(_RecordClientArguments, total=False):
 
 
 class _ReaderArguments(_RecordClientArguments, total=False):
-    key_deserializer: Annotated[Deserializer | DeserializerObject | None, _function()]
+    key_deserializer: Annotated[Deserializer | DeserializerObject | None, Argument(None)]
     """Turns bytes into keys. None: they stay bytes."""
-    value_deserializer: Annotated[Deserializer | DeserializerObject | None, _function()]
-    """Turns bytes into values: a function, or a deserializer of confluent-kafka. None: they stay bytes."""
+    value_deserializer: Annotated[Deserializer | DeserializerObject | None, Argument(None)]
+    """Turns bytes into values: a function, or an object of confluent-kafka or kafka-python. None: they stay bytes."""
     default_api_timeout_ms: Annotated[int, _integer(60_000, least=1)]
     """The timeout of calls that pass no `timeout_ms`."""
     consumer_timeout_ms: Annotated[float, Argument(float("inf"), _check_duration)]
@@ -180,15 +180,17 @@ class ShareConsumerArguments(_ReaderArguments, total=False):
 class SerializerObject(Protocol):
     """What kafka-python accepts in place of a function."""
 
-    def serialize(self, topic: Any, content: Any, /) -> bytes | None:
-        """Returns the bytes of a key or value. `topic` is None."""
+    @property
+    def serialize(self) -> Callable[..., Any]:
+        """A method that takes `(topic, headers, data)` or `(topic, data)`, and returns bytes."""
 
 
 class DeserializerObject(Protocol):
     """What kafka-python accepts in place of a function."""
 
-    def deserialize(self, topic: Any, content: Any, /) -> Any:
-        """Returns the key or value for these bytes. `topic` is None."""
+    @property
+    def deserialize(self) -> Callable[..., Any]:
+        """A method that takes `(topic, headers, data)` or `(topic, data)`, and returns the key or value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,18 +269,7 @@ def _one_of(default: object, literal: object) -> Argument:
 
 
 def _function() -> Argument:
-    return Argument(None, _check_function)
-
-
-def _check_function(name: str, value: Any) -> Any:
-    """Returns the function, or one that calls the `serialize` or `deserialize` method of an object."""
-    if value is None or callable(value):
-        return value
-    for method in ("serialize", "deserialize"):
-        if callable(getattr(value, method, None)):
-            bound = getattr(value, method)
-            return lambda content: bound(None, content)
-    raise invalid(name, value, "a function")
+    return _where(None, lambda value: value is None or callable(value), "a function")
 
 
 def _check_acks(name: str, value: Any) -> Any:

@@ -11,10 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ..proto.errors import ArgumentTypeError
 from .arguments import (
     CommonArguments,
-    Serializer,
     Servers,
     checked_values,
     invalid,
@@ -58,18 +56,6 @@ class CommonConfig(Security):
 def admin_config(arguments: Mapping[str, Any]) -> CommonConfig:
     """Checks the arguments of an admin client. :raises KafkaConfigurationError: names the argument that is not valid"""
     return CommonConfig(**common_values("Admin", CommonArguments, arguments))
-
-
-def as_bytes(what: str, serializer: Serializer | None, content: Any) -> bytes | None:
-    """Returns the serialized key or value. :raises ArgumentTypeError: it is neither bytes nor None"""
-    if serializer is not None:
-        content = serializer(content)
-    if content is None or type(content) is bytes:
-        return content
-    if isinstance(content, bytes | bytearray | memoryview):
-        return bytes(content)
-    remedy = f"encode it, or set {what}_serializer" if serializer is None else f"{what}_serializer must return bytes"
-    raise ArgumentTypeError(f"the {what} must be bytes, but it is {type(content).__name__}; {remedy}")
 
 
 def common_values(client: str, declaration: type, arguments: Mapping[str, Any]) -> dict[str, Any]:

@@ -27,7 +27,6 @@ from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
 from ..transport.shielding import shielded
 from .arguments import ConsumerArguments
-from .confluent_serializers import refuse_async
 from .consume.batch_readers import RecordIterator
 from .consume.config import consumer_config
 from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
@@ -38,6 +37,7 @@ from .consume.group.rebalance import OnLoop, Steps
 from .network.cluster_client import NEVER_CONNECTED
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
+from .serialization.conversion import refuse_async
 from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
 
 logger = logging.getLogger(__name__)
@@ -70,7 +70,7 @@ class Consumer(ConsumerBase):
     def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = consumer_config(arguments)
-        refuse_async(self._config.key_deserializer, self._config.value_deserializer, "Consumer")
+        refuse_async(self._config.deserializer, "Consumer")
         self._waiter = Waiter()
         self._thread = loop_thread()
         self._iterator: RecordIterator | None = None

@@ -14,7 +14,6 @@ from typing import Any, Final, Self, Unpack
 
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from .arguments import ProducerArguments
-from .confluent_serializers import context_calls, refuse_async
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .produce.config import producer_config
@@ -22,6 +21,7 @@ from .produce.delivery_future import DeliveryFuture
 from .produce.flush import Flush
 from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.producer_core import ProducerCore
+from .serialization.conversion import refuse_async
 from .structs import Headers, RecordMetadata
 from .transactions import AsyncTransactionMethods, TransactionMethods, Transactions
 
@@ -64,13 +64,13 @@ class Producer(TransactionMethods):
         :raises KafkaConfigurationError: names the argument that is not valid
         """
         self._config = producer_config(arguments)
-        refuse_async(self._config.key_serializer, self._config.value_serializer, "Producer")
-        self._context_calls = context_calls(self._config.key_serializer, self._config.value_serializer)
+        refuse_async(self._config.serializer, "Producer")
+        self._serializer = self._config.serializer
         self._thread = loop_thread()
         self._closed = False
         self._core = self._thread.run(_make_core(self._config))
         self._transactions = Transactions(self._core.transactions)
-        self._serializes = self._config.key_serializer is not None or self._config.value_serializer is not None
+        self._serializes = self._serializer.converts
         # The event loop keeps a reference to the core while records are being sent, and through it to the producer. If
         # a function creates a producer and forgets it, its records are therefore still flushed at exit.
         self._core.owner = self
@@ -104,10 +104,7 @@ class Producer(TransactionMethods):
             or (type(value) is not bytes and value is not None)
             or (key is not None and type(key) is not bytes)
         ):
-            if self._context_calls is None:
-                key, value = core.serialize(key, value)
-            else:
-                key, value, headers = self._context_calls.serialize(topic, key, value, headers)
+            key, value, headers = self._serializer.serialize(topic, key, value, headers)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             if not knows_inbox(core.cluster, topic):
@@ -116,21 +113,22 @@ class Producer(TransactionMethods):
         future = core.try_send(topic, value, key, headers, partition, timestamp_ms)
         if future is not None:
             return future
-        return self._send_slowly(topic, value, key, headers, partition, timestamp_ms)
+        return self._send_bytes(topic, value, key, headers, partition, timestamp_ms)
 
-    def _send_slowly(
+    def _send_bytes(
         self,
         topic: str,
-        value: bytes | None,
-        key: bytes | None,
-        headers: Headers | None,
-        partition: int | None,
-        timestamp_ms: int | None,
+        value: bytes | None = None,
+        key: bytes | None = None,
+        headers: Headers | None = None,
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
     ) -> DeliveryFuture:
+        """Sends a record as it is, whatever serializers or types the producer has."""
         core = self._core
         deadline = time.monotonic() + self._config.max_block_ms / 1000
-        self._thread.check()
-        while True:
+        while (future := core.try_send(topic, value, key, headers, partition, timestamp_ms)) is None:
+            self._thread.check()
             if self._closed:
                 raise IllegalStateError("the producer is closed; create a new one")
             core.check_accepts()
@@ -139,9 +137,7 @@ class Producer(TransactionMethods):
                 self._thread.run(core.wait_for_topic(topic, remaining_s * 1000, limit_ms=self._config.max_block_ms))
             else:
                 self._wait_for_memory(deadline)
-            future = core.try_send(topic, value, key, headers, partition, timestamp_ms)
-            if future is not None:
-                return future
+        return future
 
     def _wait_for_memory(self, deadline: float) -> None:
         core = self._core
@@ -243,7 +239,7 @@ class AsyncProducer(AsyncTransactionMethods):
     def __init__(self, **arguments: Unpack[ProducerArguments]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = producer_config(arguments)
-        self._context_calls = context_calls(self._config.key_serializer, self._config.value_serializer)
+        self._serializer = self._config.serializer
         self._core: ProducerCore | None = None
         self._transactions: Transactions | None = None
 
@@ -266,14 +262,27 @@ class AsyncProducer(AsyncTransactionMethods):
     ) -> DeliveryFuture:
         """Sends a record and returns a future, which can be awaited. Raises the same errors as `Producer.send`."""
         core = self._started()
-        if self._context_calls is None:
-            key, value = core.serialize(key, value)
+        if self._serializer.is_async:
+            key, value, headers = await self._serializer.serialize_async(topic, key, value, headers)
         else:
-            key, value, headers = await self._context_calls.serialize_async(topic, key, value, headers)
+            key, value, headers = self._serializer.serialize(topic, key, value, headers)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             if not knows_inbox(core.cluster, topic):
                 await find_inbox(core.cluster, topic, self._config.max_block_ms)
+        return await self._send_bytes(topic, value, key, headers, partition, timestamp_ms)
+
+    async def _send_bytes(
+        self,
+        topic: str,
+        value: bytes | None = None,
+        key: bytes | None = None,
+        headers: Headers | None = None,
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> DeliveryFuture:
+        """Sends a record as it is, whatever serializers or types the producer has."""
+        core = self._started()
         deadline_ms = core.cluster.clock.monotonic_ms() + self._config.max_block_ms
         while (future := core.try_send(topic, value, key, headers, partition, timestamp_ms)) is None:
             core.check_accepts()

@@ -21,11 +21,11 @@ from contextlib import AbstractContextManager, suppress
 from types import TracebackType
 from typing import Any, Self, Unpack
 
-from ..proto.errors import IllegalArgumentError, IllegalStateError, KafkaError
+from ..proto.errors import BadRecordError, IllegalArgumentError, IllegalStateError, KafkaError
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
-from .confluent_serializers import ContextCalls, refuse_async
 from .network.waiter import Waiter
+from .serialization.conversion import refuse_async
 from .share.config import share_consumer_config
 from .share.job import Job, Receipt, setter_of
 from .share.runtime import ShareRuntime
@@ -41,8 +41,7 @@ class _ShareConsumerBase:
         self._runtime = ShareRuntime(config)
         self._topics: list[str] = []
         self._is_closed = False
-        deserializers = config.key_deserializer, config.value_deserializer
-        self._deserializers = None if deserializers == (None, None) else ContextCalls(*deserializers)
+        self._deserializer = config.deserializer
         # The background loop keeps the runtime alive, so a forgotten consumer would otherwise stay in its group.
         weakref.finalize(self, self._runtime.close_soon).atexit = False
 
@@ -104,7 +103,7 @@ class ShareConsumer(_ShareConsumerBase):
         :raises KafkaConfigurationError: names the argument that is not valid
         """
         super().__init__(arguments)
-        refuse_async(self._config.key_deserializer, self._config.value_deserializer, "ShareConsumer")
+        refuse_async(self._config.deserializer, "ShareConsumer")
         if topics:
             try:
                 self.subscribe(topics)
@@ -125,9 +124,11 @@ class ShareConsumer(_ShareConsumerBase):
     def poll(self, timeout_ms: float = 0) -> Job | None:
         """Returns the next job, or None if there is none within `timeout_ms`.
 
-        If a deserializer fails, that counts as an exception in `with job:`. The job is released, and the exception is
-        raised here unless `suppress` names it. The next call continues with the next job.
+        A job that cannot be deserialized counts as one that failed in `with job:`. It is released, and the next call
+        continues with the next job.
 
+        :raises BadRecordError: the job cannot be deserialized, and `suppress` names neither this error nor its cause
+        :raises SchemaRegistryUnavailableError: the schema registry does not answer; the job loses no attempt
         :raises IllegalStateError: this thread has a job without an outcome, and `concurrency` is not set
         :raises KafkaError: the brokers no longer let the consumer join; it keeps trying
         """
@@ -139,8 +140,8 @@ class ShareConsumer(_ShareConsumerBase):
         deadline = self._deadline(timeout_ms)
         while (job := self._take(deadline, is_brief=timeout_ms < UNCLAIMED_MS)) is not None:
             try:
-                if self._deserializers is not None:
-                    job.record = self._deserializers.deserialize(job.record)
+                if self._deserializer is not None:
+                    job.record = self._deserializer.deserialize(job.record)
             except BaseException as error:
                 if not _is_suppressed(job, error):
                     raise
@@ -247,8 +248,8 @@ class AsyncShareConsumer(_ShareConsumerBase):
         await asyncio.sleep(0)  # otherwise a loop over a full queue would block the event loop
         while (job := await self._take(deadline, is_brief=timeout_ms < UNCLAIMED_MS)) is not None:
             try:
-                if self._deserializers is not None:
-                    job.record = await self._deserializers.deserialize_async(job.record)
+                if self._deserializer is not None:
+                    job.record = await self._deserializer.deserialize_async(job.record)
             except BaseException as error:
                 if not _is_suppressed(job, error):
                     raise
@@ -325,7 +326,10 @@ async def _wait(event: asyncio.Event, seconds: float) -> bool:
 
 
 def _is_suppressed(job: Job, error: BaseException) -> bool:
-    """Treats the failure of a deserializer like one of the work."""
+    """Settles a job that was not deserialized. Returns True if the poll should go on with the next one."""
+    if not isinstance(error, BadRecordError):
+        job.give_back()  # an outage or a cancellation must not use up its attempts
+        return False
     error.add_note(f"while deserializing {job!r}, which was released")
     return job._fail(error)
 

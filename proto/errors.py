@@ -17,7 +17,7 @@ The numbers are Kafka's (https://kafka.apache.org/protocol#protocol_error_codes)
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from .identifiers import TopicPartition
 
@@ -259,6 +259,38 @@ class NoOffsetForPartitionError(KafkaError):
     """The group has no committed offset for the partition, and auto_offset_reset is "none"."""
 
     error_code = ErrorCode.OFFSET_OUT_OF_RANGE
+
+
+class BadRecordError(KafkaError):
+    """A key or value cannot be deserialized. The error has the raw `record`, its `topic`, `partition` and `offset`.
+
+    A consumer stays at this record until you seek past it. `__cause__` is the error of the deserializer.
+    """
+
+    error_code = ErrorCode.INVALID_RECORD
+
+    def __init__(self, message: str, record: Any) -> None:
+        super().__init__(message)
+        self.record = record
+        """The `ConsumerRecord`, with its key and value as bytes."""
+        self.topic: str = record.topic
+        self.partition: int = record.partition
+        self.offset: int = record.offset
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (str(self), self.record), self.__dict__
+
+
+class SchemaRegistryError(KafkaError):
+    """The schema registry has refused a request, for example because of the login or an incompatible schema."""
+
+    error_code = ErrorCode.INVALID_REQUEST
+
+
+class SchemaRegistryUnavailableError(RetriableError):
+    """The schema registry does not answer. A consumer stays at its record, and the next read tries again."""
+
+    error_code = ErrorCode.NETWORK_EXCEPTION
 
 
 class WakeupError(KafkaError):

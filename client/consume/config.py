@@ -9,10 +9,11 @@ from typing import Any, Final
 from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
     ConsumerArguments,
-    Deserializer,
     invalid,
 )
 from ..config import CommonConfig, common_values
+from ..serialization.config import pop_deserializer
+from ..serialization.deserializer import RecordDeserializer
 from ..strategies.assignors import Assignor, RangePartitionAssignor, RoundRobinPartitionAssignor
 from ..strategies.sticky_assignor import CooperativeStickyAssignor, StickyPartitionAssignor
 
@@ -35,8 +36,7 @@ class ConsumerConfig(CommonConfig):
     """The checked arguments of a consumer."""
 
     auto_offset_reset: str
-    key_deserializer: Deserializer | None
-    value_deserializer: Deserializer | None
+    deserializer: RecordDeserializer | None
     max_poll_records: int
     fetch_min_bytes: int
     fetch_max_wait_ms: int
@@ -66,7 +66,8 @@ def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
     _check_group(values)
     for name in ("fetch_max_bytes", "max_partition_fetch_bytes"):
         values[name] = min(values[name], _FETCH_SIZE_MAX)
-    return ConsumerConfig(**values)
+    deserializer = pop_deserializer(values)
+    return ConsumerConfig(**values, deserializer=deserializer)
 
 
 def _check_group(values: dict[str, Any]) -> None:

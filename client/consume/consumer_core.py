@@ -20,7 +20,6 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import TopicPartition
 from ...transport.cancellation import end_tasks
-from ..confluent_serializers import context_calls
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.loop_thread import FORK_ADVICE
@@ -77,11 +76,10 @@ class ConsumerCore:
         self.pattern: re.Pattern[str] | None = None
         self.new_reader: Callable[[], BatchReader] = CursorReader if IS_COMPILED else CodecReader
         self._last_polled: Polled = {}
-        self._deserializes = config.key_deserializer is not None or config.value_deserializer is not None
-        self._context_calls = context_calls(config.key_deserializer, config.value_deserializer)
-        self.awaits_deserializers = self._context_calls is not None and self._context_calls.is_async
+        self.deserializer = config.deserializer
+        self.awaits_deserializers = self.deserializer is not None and self.deserializer.is_async
         """If True, `take` returns bytes, and `deserialized_async` deserializes them."""
-        self._deserializes &= not self.awaits_deserializers
+        self._deserializes = self.deserializer is not None and not self.awaits_deserializers
         self.fetcher = Fetcher(config, self.cluster, self.positions, self.lock, on_data)
         self.cluster.on_change.append(self._follow_subscription)
         self._on_data = on_data
@@ -316,7 +314,8 @@ class ConsumerCore:
         can seek past it.
         """
         made: Polled = {}
-        deserialize = self._deserialize if self._context_calls is None else self._context_calls.deserialize
+        assert self.deserializer is not None
+        deserialize = self.deserializer.deserialize
         for topic_partition, records in polled.items():
             done: list[ConsumerRecord] = []
             for record in records:
@@ -331,11 +330,6 @@ class ConsumerCore:
                 made[topic_partition] = done
         return made
 
-    def _deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
-        for_key, for_value = self.config.key_deserializer, self.config.value_deserializer
-        key = record.key if for_key is None else for_key(record.key)
-        return record._with(key, record.value if for_value is None else for_value(record.value))
-
     def _read_first(self, topic_partition: TopicPartition, offset: int) -> None:
         with self.lock:  # the other partitions keep their order
             self.positions[topic_partition].take_back(offset, None)
@@ -348,7 +342,7 @@ class ConsumerCore:
         Other tasks run meanwhile, and may commit or seek. So the positions stay before the records until all are
         deserialized, and the records of a partition that was moved or paused are dropped.
         """
-        assert self._context_calls is not None
+        assert self.deserializer is not None
         ends = {name: Place.of(taken[name].position) for name in polled}
         for name, records in polled.items():
             ends[name].position.position, ends[name].position.position_epoch = records[0].offset, None
@@ -358,7 +352,7 @@ class ConsumerCore:
         for name, records in polled.items():
             try:
                 for record in records:
-                    made[name].append(await self._context_calls.deserialize_async(record))
+                    made[name].append(await self.deserializer.deserialize_async(record))
             except Exception as error:  # noqa: BLE001  # a user's function can raise anything
                 errors[name] = error
         kept = [name for name, end in ends.items() if self._is_still_at(name, end)]

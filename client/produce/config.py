@@ -9,10 +9,11 @@ from typing import Any
 from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
     ProducerArguments,
-    Serializer,
     invalid,
 )
 from ..config import CommonConfig, common_values
+from ..serialization.config import pop_serializer
+from ..serialization.serializer import RecordSerializer
 from ..strategies.partitioner import Partitioner
 
 
@@ -20,8 +21,7 @@ from ..strategies.partitioner import Partitioner
 class ProducerConfig(CommonConfig):
     """The checked arguments of a producer. `acks` is -1 for "all"."""
 
-    key_serializer: Serializer | None
-    value_serializer: Serializer | None
+    serializer: RecordSerializer
     acks: int
     compression_type: str | None
     retries: int
@@ -47,7 +47,8 @@ def producer_config(arguments: Mapping[str, Any]) -> ProducerConfig:
     _check_idempotence(values)
     if values["delivery_timeout_ms"] < values["linger_ms"]:
         raise invalid("delivery_timeout_ms", values["delivery_timeout_ms"], "at least linger_ms")
-    return ProducerConfig(**values)
+    serializer = pop_serializer(values)
+    return ProducerConfig(**values, serializer=serializer)
 
 
 def _check_idempotence(values: dict[str, Any]) -> None:

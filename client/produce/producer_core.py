@@ -1,4 +1,4 @@
-"""The core of both producers: serializes records, chooses partitions and appends to batches. A sender on an event loop
+"""The core of both producers: chooses partitions and appends to batches. A sender on an event loop
 does the rest.
 """
 
@@ -28,7 +28,6 @@ from ...proto.records import codec as record_codec
 from ...proto.records.batch import HEADER_SIZE
 from ...proto.records.codec import NO_HEADERS, RECORD_OVERHEAD_MAX
 from ..arguments import REQUEST_SIZE_MAX
-from ..config import as_bytes
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.loop_thread import FORK_ADVICE, INTERRUPTED, is_mine
@@ -481,10 +480,6 @@ class ProducerCore:
             for waiter in waiters:
                 if not waiter.done():
                     waiter.set_result(None)
-
-    def serialize(self, key: Any, value: Any) -> tuple[bytes | None, bytes | None]:
-        """Returns key and value as bytes. :raises KafkaError: they are not bytes, even after serialization"""
-        return as_bytes("key", self.config.key_serializer, key), as_bytes("value", self.config.value_serializer, value)
 
 
 def _until_done(batch: ProducerBatch) -> Iterator[DeliveryFuture]:

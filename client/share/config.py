@@ -8,10 +8,11 @@ from typing import Any
 
 from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
-    Deserializer,
     ShareConsumerArguments,
 )
 from ..config import CommonConfig, common_values
+from ..serialization.config import pop_deserializer
+from ..serialization.deserializer import RecordDeserializer
 from ..structs import LostJob
 
 
@@ -20,8 +21,7 @@ class ShareConsumerConfig(CommonConfig):
     """The checked arguments of a share consumer."""
 
     group_id: str
-    key_deserializer: Deserializer | None
-    value_deserializer: Deserializer | None
+    deserializer: RecordDeserializer | None
     concurrency: int | None
     suppress: tuple[type[Exception], ...]
     on_lost: Callable[[LostJob], object] | None
@@ -40,4 +40,5 @@ def share_consumer_config(arguments: Mapping[str, Any]) -> ShareConsumerConfig:
     values = common_values("ShareConsumer", ShareConsumerArguments, arguments)
     if values["group_id"] is None:
         raise KafkaConfigurationError("group_id: a ShareConsumer needs the name of its share group")
-    return ShareConsumerConfig(**values)
+    deserializer = pop_deserializer(values)
+    return ShareConsumerConfig(**values, deserializer=deserializer)

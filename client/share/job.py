@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn, Self
 
 from ...proto import records_pb2 as pb
 from ...proto.delays import delay_seconds
-from ...proto.errors import IllegalStateError, KafkaTimeoutError
+from ...proto.errors import BadRecordError, IllegalStateError, KafkaTimeoutError
 from ..network.waiter import Waiter
 from ..structs import ConsumerRecord
 from .runtime import ShareRuntime
@@ -155,7 +155,9 @@ class Job:
         """Releases the job. Returns True if the caller should suppress the error."""
         if self._outcome is None:
             self.release(f"{type(error).__name__}: {error}".removesuffix(": "))
-        if not isinstance(error, self._runtime.config.suppress):
+        suppressed = self._runtime.config.suppress
+        cause = error.__cause__ if isinstance(error, BadRecordError) else None
+        if not isinstance(error, suppressed) and not isinstance(cause, suppressed):
             return False
         if self._outcome is None or self._outcome == pb.RELEASE:
             is_final = self.is_last_attempt and not self._delivery.delay_ms

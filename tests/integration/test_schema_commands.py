@@ -17,13 +17,14 @@ from confluent_kafka.schema_registry import (
     header_schema_id_serializer,
 )
 from confluent_kafka.schema_registry.avro import AsyncAvroDeserializer, AsyncAvroSerializer, AvroSerializer
-from confluent_kafka.serialization import SerializationError, StringDeserializer, StringSerializer
+from confluent_kafka.serialization import StringDeserializer, StringSerializer
 from harness.klamm_command import run_klamm
 from harness.samples import sample
 from klamm.client import (
     Admin,
     AsyncConsumer,
     AsyncProducer,
+    BadRecordError,
     ConfigResource,
     KafkaConfigurationError,
     Producer,
@@ -236,7 +237,7 @@ def test_async_serializers_lose_no_record_around_a_bad_one(shell: Shell) -> None
                 "async", bootstrap_servers=servers, auto_offset_reset="earliest", **reading
             ) as consumer:
                 assert [(each.key, each.value) for each in (await consumer.poll(30_000))[partition]] == [("ann", order)]
-                with pytest.raises(SerializationError):
+                with pytest.raises(BadRecordError):
                     await consumer.poll(30_000)
                 assert await consumer.position(partition) == 1
                 consumer.seek(partition, 2)

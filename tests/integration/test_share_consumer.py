@@ -20,6 +20,7 @@ from harness.waiting import wait_for
 from klamm.client import (
     Admin,
     AsyncShareConsumer,
+    BadRecordError,
     ConfigResource,
     GroupAuthorizationFailedError,
     IllegalStateError,
@@ -28,6 +29,7 @@ from klamm.client import (
     LostJob,
     NewTopic,
     Producer,
+    SchemaRegistryUnavailableError,
     ShareConsumer,
 )
 from klamm.client.config import admin_config
@@ -99,7 +101,7 @@ def test_a_record_that_cannot_be_deserialized_is_released_and_the_loop_can_go_on
     with worker(value_deserializer=json.loads) as queue:
         mails.seed(["{"])
         for attempt in range(1, 6):
-            with pytest.raises(json.JSONDecodeError) as raised:
+            with pytest.raises(BadRecordError) as raised:
                 next(queue)
             assert f"mails-0@0, attempt {attempt}" in raised.value.__notes__[0]
         mails.seed([{"to": "ada"}])
@@ -258,3 +260,24 @@ def test_the_workers_and_commands_of_the_page(klamm: Kit) -> None:
     printed = json.loads(run_klamm(*command, "--json", is_known=True).stdout)
     assert (printed["value"], printed["timestamp_type"]) == ("grace", "CreateTime")
     assert "--share cannot be used with" in run_klamm(*command, "--from-beginning", is_known=True).stderr
+
+
+def test_an_outage_costs_a_job_no_attempt_and_suppress_may_name_the_cause_of_a_bad_one(klamm: Kit) -> None:
+    outages = [SchemaRegistryUnavailableError("down")] * 6
+
+    def parse(content: bytes) -> int:
+        if outages:
+            raise outages.pop()
+        return int(content)
+
+    mails = klamm.topic("mails")
+    with worker(value_deserializer=parse, suppress=ValueError) as queue:
+        mails.seed(["1", "tea", "2"])
+        while outages:
+            with pytest.raises(SchemaRegistryUnavailableError):
+                next(queue)
+        attempts = {}
+        for _ in range(2):
+            with next(queue) as job:
+                attempts[job.value] = job.delivery_count
+    assert attempts == {1: 1, 2: 1}

@@ -45,7 +45,10 @@ AsyncAdmin(request_timeout_ms=None)  # wrong
 def test_constructors_declare_the_fields_of_their_config(
     name: str, declaration: Any, make_config: Callable[[dict[str, Any]], CommonConfig]
 ) -> None:
-    assert declaration.__optional_keys__ - {"api_version"} == {field.name for field in fields(make_config({}))}
+    names = {field.name for field in fields(make_config({}))}
+    # One field stands for all the arguments of keys and values.
+    others = {name for name in declaration.__optional_keys__ if not name.startswith(("key_", "value_", "registry"))}
+    assert others - {"api_version"} == names - {"serializer", "deserializer"}
     assert not declaration.__required_keys__
     for kind in (name, f"Async{name}"):
         assert get_type_hints(getattr(client, kind).__init__)["arguments"] == Unpack[declaration]

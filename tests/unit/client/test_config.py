@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from klamm.client.config import as_bytes, parse_bootstrap_servers
+from klamm.client.config import parse_bootstrap_servers
 from klamm.client.consume.config import consumer_config
 from klamm.client.produce.config import producer_config
 from klamm.client.strategies.assignors import RangePartitionAssignor
 from klamm.client.strategies.sticky_assignor import StickyPartitionAssignor
 from klamm.client.structs import BrokerAddress
-from klamm.proto.errors import KafkaConfigurationError, KafkaError
+from klamm.proto.errors import KafkaConfigurationError
 
 
 def test_safe_by_default() -> None:
@@ -121,19 +121,6 @@ def test_each_consumer_gets_its_own_assignors_because_they_have_state() -> None:
     assert (
         consumer_config({"partition_assignment_strategy": "sticky"}).partition_assignment_strategy[0].name == "sticky"
     )
-
-
-def test_serializers() -> None:
-    class KafkaPythonStyle:
-        def serialize(self, topic: str | None, value: str) -> bytes:
-            return value.encode()
-
-    config = producer_config({"value_serializer": KafkaPythonStyle(), "key_serializer": str.encode})
-    assert as_bytes("value", config.value_serializer, "v") == b"v"
-    assert as_bytes("key", config.key_serializer, "k") == b"k"
-    assert as_bytes("key", None, bytearray(b"k")) == b"k"
-    with pytest.raises(KafkaError, match="the value must be bytes, but it is str; encode it, or set value_serializer"):
-        as_bytes("value", None, "text")
 
 
 def test_transactions_need_what_keeps_records_from_being_written_twice() -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from harness.fake_broker import FakeCluster
 from harness.fake_controllers import until
-from klamm.client import AsyncConsumer, ConsumerRecord, TopicPartition
+from klamm.client import AsyncConsumer, BadRecordError, ConsumerRecord, TopicPartition
 from klamm.client.consume import consumer_core, fetcher
 from klamm.client.consume.offset_lookup import look_up_offsets
 from klamm.proto.broker_pb2 import FetchRequest
@@ -557,7 +557,7 @@ def test_what_cannot_be_deserialized_stays_and_may_be_skipped() -> None:
 
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert [record.value for record in await read(consumer, 13)] == list(range(13))
-        with pytest.raises(ValueError, match="unlucky"):
+        with pytest.raises(BadRecordError, match="unlucky"):
             await read(consumer, 1)
         consumer.seek(ORDERS, 14)
         assert offsets(await read(consumer, 6)) == list(range(14, 20))
@@ -647,7 +647,7 @@ def test_after_an_error_of_a_deserializer_the_position_is_that_of_the_record() -
         fill(cluster, 0, 2, batch=1)
         consumer.assign([ORDERS])
         assert offsets(await read(consumer, 1)) == [0]
-        with pytest.raises(ValueError, match="not to be read"):
+        with pytest.raises(BadRecordError, match="not to be read"):
             await read(consumer, 1)
         assert await consumer.position(ORDERS) == 8
         consumer.seek(ORDERS, 9)
@@ -673,7 +673,7 @@ def test_a_deserializer_error_is_raised_though_another_partition_has_more(refuse
         assert consumer._core is not None
         positions = consumer._core.positions
         found: list[ConsumerRecord] = []
-        with pytest.raises(ValueError, match="not to be read"):
+        with pytest.raises(BadRecordError, match="not to be read"):
             for _ in range(5):
                 await until(lambda: all(position.has_data for position in positions.values()))
                 found += (await consumer.poll()).get(one, [])

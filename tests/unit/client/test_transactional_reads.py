@@ -8,7 +8,7 @@ import contextlib
 import pytest
 from harness.fake_broker import ProduceFault
 from harness.fake_group_coordinator import GroupFault
-from klamm.client import KafkaTimeoutError, TransactionAbortableError
+from klamm.client import BadRecordError, KafkaTimeoutError, TransactionAbortableError
 from klamm.proto.errors import ErrorCode
 from unit.client.test_consumer import fill
 from unit.client.test_transactions import INPUT, World, copy, run, silent, until_assigned
@@ -26,7 +26,7 @@ def test_t36_records_before_one_that_cannot_be_deserialized_are_processed_once()
         for _ in range(3):  # the program ends with the error, and is started again
             producer = await world.producer()
             consumer = await world.consumer("orders", group_id="g", value_deserializer=deserialize)
-            with pytest.raises(ValueError, match="not for this program"):
+            with pytest.raises(BadRecordError, match="not for this program"):
                 await copy(world, consumer, producer, 10)
             await consumer.close()
         assert world.committed() == list(range(5))

@@ -1,0 +1,1 @@
+"""Turns keys and values into bytes and back, for all producers and consumers."""

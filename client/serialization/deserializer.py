@@ -1,0 +1,61 @@
+"""Deserializes whole records, and decides whether a failure is the fault of the record."""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+from ...proto.errors import BadRecordError, KafkaConfigurationError, RetriableError, SchemaRegistryError
+from ..consumer_record import ConsumerRecord
+from . import confluent
+from .conversion import Part, RecordConversion
+
+
+class RecordDeserializer(RecordConversion):
+    """Deserializes the records of one consumer. A missing key or value stays None."""
+
+    def deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
+        """Returns a copy of a raw record, with its key and value deserialized.
+
+        :raises BadRecordError: the record cannot be read
+        :raises KafkaError: the record is not at fault, for example because the schema registry is down
+        """
+        key = record.key
+        value = record.value
+        headers = list(record._headers or ())  # a copy, so that a dead letter keeps all of them
+        part: Part = "key"
+        try:
+            if self._for_key is not None and key is not None:
+                key = self._for_key.convert(key, record.topic, headers)
+            part = "value"
+            if self._for_value is not None and value is not None:
+                value = self._for_value.convert(value, record.topic, headers)
+        except Exception as error:  # noqa: BLE001  # a user's function can raise anything
+            _raise_for(error, record, part)
+        return record._with(key, value)
+
+    async def deserialize_async(self, record: ConsumerRecord) -> ConsumerRecord:
+        """Like `deserialize`, for an event loop."""
+        key = record.key
+        value = record.value
+        headers = list(record._headers or ())
+        part: Part = "key"
+        try:
+            if self._for_key is not None and key is not None:
+                key = await self._for_key.on_event_loop(key, record.topic, headers)
+            part = "value"
+            if self._for_value is not None and value is not None:
+                value = await self._for_value.on_event_loop(value, record.topic, headers)
+        except Exception as error:  # noqa: BLE001  # a user's function can raise anything
+            _raise_for(error, record, part)
+        return record._with(key, value)
+
+
+def _raise_for(error: Exception, record: ConsumerRecord, part: Part) -> NoReturn:
+    if isinstance(error, RetriableError | SchemaRegistryError | KafkaConfigurationError):
+        raise error
+    raise confluent.registry_failure(error) or _bad_record(record, part, f"{type(error).__name__}: {error}") from error
+
+
+def _bad_record(record: ConsumerRecord, part: Part, reason: str) -> BadRecordError:
+    place = f"offset {record.offset} of {record.topic}-{record.partition}"
+    return BadRecordError(f"the {part} at {place} cannot be read: {reason}", record)

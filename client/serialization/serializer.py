@@ -1,0 +1,76 @@
+"""Serializes whole records."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ...proto.errors import ArgumentTypeError
+from ..structs import Headers
+from . import confluent
+from .conversion import Conversion, HeaderList, Part, RecordConversion
+
+Serialized = tuple[bytes | None, bytes | None, Headers | None]
+
+
+class RecordSerializer(RecordConversion):
+    """Serializes the records of one producer. As in kafka-python and aiokafka, a serializer also gets None."""
+
+    def __init__(self, for_key: Conversion | None, for_value: Conversion | None) -> None:
+        super().__init__(for_key, for_value)
+        self.converts = bool(self._conversions)
+        """False if the producer takes only bytes."""
+
+    def serialize(self, topic: str, key: Any, value: Any, headers: Headers | None) -> Serialized:
+        """Returns the key, the value, and the headers, which a serializer may have changed.
+
+        :raises ArgumentTypeError: the key or the value is not bytes afterwards
+        :raises KafkaError: the schema registry has failed
+        """
+        own_headers = list(headers) if headers else []
+        given_count = len(own_headers)
+        try:
+            if self._for_key is not None:
+                key = self._for_key.convert(key, topic, own_headers)
+            if self._for_value is not None:
+                value = self._for_value.convert(value, topic, own_headers)
+        except Exception as error:
+            _raise_registry_failure(error)
+            raise
+        return self._checked(key, value, own_headers, given_count)
+
+    async def serialize_async(self, topic: str, key: Any, value: Any, headers: Headers | None) -> Serialized:
+        """Like `serialize`, for an event loop."""
+        own_headers = list(headers) if headers else []
+        given_count = len(own_headers)
+        try:
+            if self._for_key is not None:
+                key = await self._for_key.on_event_loop(key, topic, own_headers)
+            if self._for_value is not None:
+                value = await self._for_value.on_event_loop(value, topic, own_headers)
+        except Exception as error:
+            _raise_registry_failure(error)
+            raise
+        return self._checked(key, value, own_headers, given_count)
+
+    def _checked(self, key: Any, value: Any, headers: HeaderList, given_count: int) -> Serialized:
+        if key is not None and type(key) is not bytes:
+            key = _as_bytes(key, "key", self._for_key)
+        if value is not None and type(value) is not bytes:
+            value = _as_bytes(value, "value", self._for_value)
+        if given_count and (added := headers[given_count:]):
+            # A record that is passed on has the header of its old schema. Of two, confluent-kafka would read the first.
+            added_names = {name for name, _ in added}
+            headers = [header for header in headers[:given_count] if header[0] not in added_names] + added
+        return key, value, headers or None
+
+
+def _as_bytes(content: Any, part: Part, conversion: Conversion | None) -> bytes:
+    if isinstance(content, bytes | bytearray | memoryview):
+        return bytes(content)
+    remedy = f"encode it, or set {part}_serializer" if conversion is None else f"{part}_serializer must return bytes"
+    raise ArgumentTypeError(f"the {part} must be bytes, but it is {type(content).__name__}; {remedy}")
+
+
+def _raise_registry_failure(error: Exception) -> None:
+    if failure := confluent.registry_failure(error):
+        raise failure from error
