@@ -112,8 +112,7 @@ class BrokerComponents:
         self._build_admin_commands(workers)
         self._build_coordinators()
         self._build_client_services(make_service, make_records)
-        self.service.listener_like_grpc = config.listener_like_grpc
-        parts = ReconfigurableParts(kafka, certificates, self.connections, log_dirs, self.groups, self.service)
+        parts = ReconfigurableParts(kafka, certificates, self.connections, log_dirs, self.groups)
         self._dynamic = DynamicConfig(config, parts.prepare, self.replica_manager.partitions.problems)
 
     def image(self) -> MetadataImage:

@@ -326,15 +326,6 @@ class BrokerConfig:
         return tuple(name for name, security in securities.items() if security.sasl is not None)
 
     @property
-    def listener_like_grpc(self) -> str:
-        """The name of a Kafka listener at the host of GRPC, where each client is the same principal; "" if none."""
-        grpc = (self.advertised or self.listen).host, self.grpc_security.without_stores()
-        for each in () if self.kafka is None else self.kafka.listeners:
-            if ((each.advertised or each.listen).host, each.security.without_stores()) == grpc:
-                return each.name
-        return ""
-
-    @property
     def openings(self) -> dict[ProblemKind.ValueType, str]:
         """What the status says if this broker is open to its network."""
         grpc = ListenerConfig(self.listen, name=GRPC_LISTENER, security=self.grpc_security)

@@ -11,7 +11,6 @@ from .groups.coordinator import GroupCoordinator
 from .kafka.listener import KafkaListener
 from .log.disks.log_dirs import LogDirs
 from .rpc.connection_watch import ConnectionWatch
-from .rpc.service import BrokerService
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +22,6 @@ class ReconfigurableParts:
     grpc_connections: ConnectionWatch
     log_dirs: LogDirs
     groups: GroupCoordinator
-    service: BrokerService
 
     def prepare(self, config: BrokerConfig, *, reads_stores: bool) -> Callable[[], None]:
         """Implements `dynamic_config.Prepare`."""
@@ -40,7 +38,6 @@ class ReconfigurableParts:
             self.grpc_connections.reconfigure(config.grpc_limits)
             self.log_dirs.reconfigure(config.log_cleaner, config.producer_id_expiration_ms)
             self.groups.settings.reconfigure(config.groups)
-            self.service.listener_like_grpc = config.listener_like_grpc
 
         return commit
 

@@ -398,8 +398,6 @@ class BrokerServer:
             )
         for each in () if config.kafka is None else config.kafka.listeners:
             endpoints[each.name] = _endpoint(each.advertised or each.listen, self._kafka_ports[each.name])
-        if self._faults is None:  # in a test cluster, all requests come the same way, so that each run is like the last
-            components.service.ports = {name: each.port for name, each in endpoints.items()}
         registration = Registration(
             broker_id=config.node_id,
             incarnation_id=uuid.uuid4().bytes,

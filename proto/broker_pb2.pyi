@@ -273,15 +273,10 @@ class ProduceResponse(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     LOGIN_HAS_ENDED_FIELD_NUMBER: _builtins.int
-    KAFKA_PORT_FIELD_NUMBER: _builtins.int
     request_id: _builtins.int
     login_has_ended: _builtins.bool
     """The last response of a stream whose login has ended. It answers no request. Those that have no response by now were
     not carried out: log in again, and send them on a new stream.
-    """
-    kafka_port: _builtins.int
-    """The port of a Kafka listener at the same advertised host, with the same security settings; otherwise 0. A single
-    small request costs less there.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionProduceResponse]: ...
@@ -291,11 +286,10 @@ class ProduceResponse(_message.Message):
         request_id: _builtins.int = ...,
         partitions: _abc.Iterable[Global___PartitionProduceResponse] | None = ...,
         login_has_ended: _builtins.bool = ...,
-        kafka_port: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["kafka_port", b"kafka_port", "login_has_ended", b"login_has_ended", "partitions", b"partitions", "request_id", b"request_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["login_has_ended", b"login_has_ended", "partitions", b"partitions", "request_id", b"request_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -12,8 +12,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
-from ...cluster.security.scram_credential import ScramMechanism
-from ...proto.client_warnings.libraries import SDK_SOFTWARE
 from ...proto.errors import ErrorCode
 from ...proto.kafka_types import WireError
 from ..security.login_state import LoginState, LoginStep
@@ -41,7 +39,6 @@ class SaslLogin:
     __slots__ = (
         "_broker",
         "_counted",
-        "_credentials",
         "_dispatcher",
         "_exchange",
         "_frames",
@@ -71,7 +68,6 @@ class SaslLogin:
         self._exchange: Exchange | None = None
         self._requests_left = REQUESTS_BEFORE_LOGIN_MAX
         self._counted: UnauthenticatedConnection | None = None  # the connection, while those limits count it
-        self._credentials: object = None  # of the user of Klamm's SDK, at its login
         self.is_unauthenticated = True  # until the first login
         self.is_permanent = False  # logged in without an expiry: requests may skip `step`
         self.failure: str | None = None  # why the connection must be closed after the last response
@@ -140,8 +136,6 @@ class SaslLogin:
         step = self._state.step(key, self._now_ms())
         match step:
             case LoginStep.SERVE:
-                if self._credentials is not None and self._credentials != self._stored_credentials():
-                    raise WireError("its user was removed, or has a new password")
                 self._dispatcher.dispatch(frame, connection)
             case LoginStep.CLOSE:
                 raise WireError(f"a request for API {key} before the login")
@@ -251,17 +245,11 @@ class SaslLogin:
         self._broker.login_counts.successful[self._listener_name] += 1
         self._exchange = None
         self._dispatcher.logged_in(login.user)
-        if self._dispatcher.software.partition(" ")[0] == SDK_SOFTWARE:  # its logins end as they do over gRPC
-            self._credentials = self._stored_credentials()
-        self.is_permanent = not lifetime_ms and self._credentials is None
+        self.is_permanent = not lifetime_ms
         self.is_unauthenticated = False
         self._stop_counting()
         self._frames.set_limit(self._sasl.request_bytes_max, "socket.request.max.bytes")
         return lifetime_ms
-
-    def _stored_credentials(self) -> object:
-        stored, user = self._broker.image().scram_credentials, self._dispatcher.client.user
-        return [stored.get((user, mechanism)) for mechanism in ScramMechanism]
 
     # --- failures --------------------------------------------------------------------------------------------
 

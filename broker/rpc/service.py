@@ -155,8 +155,6 @@ class BrokerService(
         self._memory = memory
         self._listeners = listeners
         self._large_batches = LargeBatches()
-        self.ports: dict[str, int] = {}  # as advertised, by listener
-        self.listener_like_grpc = ""  # see `BrokerConfig`
         self._produce_streams: dict[ProduceStream, None] = {}  # a shutdown ends the oldest first
 
     @property
@@ -316,8 +314,7 @@ class BrokerService(
     def _produce_response(
         self, client: ClientView, request: broker_pb2.ProduceRequest, outcomes: Sequence[ProduceOutcome]
     ) -> broker_pb2.ProduceResponse:
-        kafka_port = self.ports.get(self.listener_like_grpc, 0)
-        response = broker_pb2.ProduceResponse(request_id=request.request_id, kafka_port=kafka_port)
+        response = broker_pb2.ProduceResponse(request_id=request.request_id)
         for partition, outcome in zip(request.partitions, outcomes, strict=True):
             if outcome.error:
                 client.watch.produced(partition.topic, outcome)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -38,8 +37,6 @@ class ClientLogin:
 
     def __init__(self, security: Security) -> None:
         self._security = security
-        self.mechanism: Final = security.sasl_mechanism or ""
-        self._provider_token = ""
         self._metadata: Metadata = ()
         self.token = ""
         self._renew_at = 0.0
@@ -65,9 +62,7 @@ class ClientLogin:
         :raises grpc.RpcError: the broker cannot be reached
         """
         if not self.is_good(refused):
-            if self.mechanism == OAUTHBEARER:
-                self._provider_token = await asyncio.to_thread(_oauth_token, self._security.sasl_oauth_token_provider)
-            response = await self.exchange(partial(self._ask, stub))
+            response = await self._exchange(stub)
             self.token = response.token
             self._metadata = (("authorization", f"Bearer {response.token}"),)
             self._renew_at = self._loop.time() + response.lifetime_ms / 1000 * _RENEWED_AFTER
@@ -81,22 +76,23 @@ class ClientLogin:
         """True if a call needs no new login."""
         return bool(self._metadata) and self._metadata is not refused and self._loop.time() < self._renew_at
 
-    async def exchange(self, ask: Callable[[bytes, str], Awaitable[LoginResponse]]) -> LoginResponse:
-        """Proves to be the user of the latest `log_in`. `ask` sends a message of the mechanism and an exchange id."""
-        user, password = self._security.sasl_plain_username or "", self._security.sasl_plain_password or ""
-        if self.mechanism == OAUTHBEARER:
-            return await ask(f"n,,\1auth=Bearer {self._provider_token}\1\1".encode(), "")
-        if self.mechanism == "PLAIN":
-            return await ask(f"\0{user}\0{password}".encode(), "")
-        scram = ScramLogin(self.mechanism, user, password)
-        result = await ask(scram.first(), "")
+    async def _exchange(self, stub: Any) -> LoginResponse:
+        security = self._security
+        user, password = security.sasl_plain_username or "", security.sasl_plain_password or ""
+        if security.sasl_mechanism == OAUTHBEARER:
+            token = await asyncio.to_thread(_oauth_token, security.sasl_oauth_token_provider)
+            return await self._ask(stub, f"n,,\1auth=Bearer {token}\1\1".encode())
+        if security.sasl_mechanism == "PLAIN":
+            return await self._ask(stub, f"\0{user}\0{password}".encode())
+        scram = ScramLogin(security.sasl_mechanism or "", user, password)
+        result = await self._ask(stub, scram.first())
         last = await asyncio.to_thread(scram.last, result.auth_bytes)  # takes some milliseconds, by design
-        response = await ask(last, result.exchange_id)
+        response = await self._ask(stub, last, result.exchange_id)
         scram.check(response.auth_bytes)
         return response
 
-    async def _ask(self, stub: Any, auth_bytes: bytes, exchange_id: str) -> LoginResponse:
-        message = LoginMessage(self.mechanism, auth_bytes, exchange_id)
+    async def _ask(self, stub: Any, auth_bytes: bytes, exchange_id: str = "") -> LoginResponse:
+        message = LoginMessage(self._security.sasl_mechanism or "", auth_bytes, exchange_id)
         timeout_s = None if is_wall_time_faked() else _TIMEOUT_SECONDS  # the call that needs the login has its own
         response: LoginResponse = await stub.Login(
             LoginRequest(), metadata=message.metadata(), timeout=timeout_s, wait_for_ready=False

@@ -87,29 +87,27 @@ class Channels:
             raise IllegalStateError(
                 f"gRPC was used before a fork and does not work in the child process; {FORK_ADVICE}"
             )
-        self.client_id: Final = client_id
+        self._client_id = client_id
         self.setup_timeout_ms: Final = setup_timeout_ms
-        self.certificates = None if security is None else security.certificates()
-        self.login = ClientLogin(security) if security is not None and security.logs_in else None
-        # A shortcut takes no login without TLS, and no default authorities, since those of gRPC and `ssl` may differ.
-        self.allows_shortcut: Final = bool(self.certificates.files.trust_store if self.certificates else not self.login)
+        self._certificates = None if security is None else security.certificates()
+        self._login = ClientLogin(security) if security is not None and security.logs_in else None
         self._channels: dict[BrokerAddress, tuple[grpc.aio.Channel, Any]] = {}
 
     @property
     def logs_in(self) -> bool:
-        return self.login is not None
+        return self._login is not None
 
     @property
     def renew_at_s(self) -> float:
         """See `ClientLogin.renew_at_s`; never for a client without a login."""
-        return math.inf if self.login is None else self.login.renew_at_s
+        return math.inf if self._login is None else self._login.renew_at_s
 
     async def new_token(self, address: BrokerAddress, timeout_ms: float) -> str:
         """Logs in again at this broker. Only for a client that `logs_in`. :raises KafkaError: that has failed"""
-        assert self.login is not None
-        self.login.make_due()
+        assert self._login is not None
+        self._login.make_due()
         await call(self.stub(address).GetMetadata, MetadataRequest(), timeout_ms)
-        return self.login.token
+        return self._login.token
 
     def stub(self, address: BrokerAddress) -> Any:
         """Returns the Broker service at an address. Its ProduceStream accepts requests as bytes, see
@@ -120,13 +118,13 @@ class Channels:
         if found is None:
             _first_pid = os.getpid()
             ignore_harmless_poller_errors(asyncio.get_running_loop())
-            user_agent = ("grpc.primary_user_agent", f"klamm/{self.client_id}")
+            user_agent = ("grpc.primary_user_agent", f"klamm/{self._client_id}")
             version = ("grpc.secondary_user_agent", f"klamm-version/{__version__}")
             channel = client_channel(
                 str(address),
                 user_agent,
                 version,
-                certificates=self.certificates,
+                certificates=self._certificates,
                 setup_timeout_ms=self.setup_timeout_ms,
             )
             stub: Any = BrokerStub(channel)  # type: ignore[no-untyped-call,unused-ignore]
@@ -134,8 +132,8 @@ class Channels:
                 _PRODUCE_STREAM, response_deserializer=ProduceResponse.FromString
             )
             stub.TakeJobs = RecordsStub(channel).TakeJobs  # type: ignore[no-untyped-call,unused-ignore]
-            if self.login is not None:
-                stub = LoggedInStub(stub, self.login)
+            if self._login is not None:
+                stub = LoggedInStub(stub, self._login)
             found = self._channels[address] = (channel, stub)
         return found[1]
 

@@ -162,10 +162,6 @@ class PartitionQueue:
         batch.leader_epoch = self.leader_epoch
         return batch
 
-    def drain(self) -> None:
-        """Sends nothing more until the batches in flight have their responses."""
-        self._draining = True
-
     def acked(self, batch: ProducerBatch, now_ms: int) -> None:
         """The batch was written."""
         self.in_flight.remove(batch)

@@ -7,9 +7,6 @@ A broker ends a stream with the login that it was opened with. So some time befo
 the responses on the old stream, and continues with a new one. If the login ends earlier, or the broker is too far
 behind, it says so after its last response. The other requests were not carried out, and are repeated on the new stream.
 That is no retry, so it also happens with `acks=0` or `retries=0`.
-
-A producer that sends one record at a time uses a `Shortcut` beside the stream. Its requests have the same sequence
-numbers, timeouts and retries as all others, and a retry always goes over gRPC.
 """
 
 from __future__ import annotations
@@ -40,7 +37,6 @@ from ..structs import BrokerAddress
 from .partition_queue import PartitionQueue
 from .produce_message import produce_messages
 from .producer_batch import ProducerBatch
-from .shortcut import IDLE_S, Shortcut
 
 logger = logging.getLogger(__name__)
 
@@ -48,11 +44,6 @@ _LOGIN_MS_MAX: Final = 30_000
 _PATIENCE_S: Final = 5.0
 """How long logins may fail before the requests that wait to be repeated are failed."""
 _AGAIN_S: Final = 0.2
-_LONE_REQUESTS_MIN: Final = 5
-"""The shortcut is used after this many lone requests in a row. A producer that sends less needs no second connection,
-and one that sends more needs several requests in flight.
-"""
-_LONE_BYTES_MAX: Final = 65_536
 
 
 class SentBatch(NamedTuple):
@@ -88,7 +79,6 @@ class ProduceStream:
         channels: Channels,
         clock: SystemClock,
         *,
-        cluster_id: str,
         on_response: OnResponse,
         on_broken: OnBroken,
         on_writable: Callable[[], None],
@@ -100,7 +90,6 @@ class ProduceStream:
         self.login_error: KafkaError | None = None  # why no stream can be opened
         self._channels = channels
         self._clock = clock
-        self._cluster_id = cluster_id
         self._on_response = on_response
         self._on_broken = on_broken
         self._on_writable = on_writable
@@ -114,10 +103,6 @@ class ProduceStream:
         self._requests: dict[int, SentRequest] = {}
         self._next_request_id = 0
         self._tasks: set[asyncio.Task[None]] = set()
-        self._kafka_port = 0  # as the broker has named it on the open call
-        self._lone_requests = 0
-        self._shortcut: Shortcut | None = None
-        self._sent_at_s = 0.0
 
     @property
     def oldest_sent_at_ms(self) -> int | None:
@@ -163,38 +148,13 @@ class ProduceStream:
         self._without_acks = request.acks == 0
         self._next_request_id += 1
         request.request_id = self._next_request_id
-        shortcut = self._shortcut_for(address, request, batches)
-        messages = () if shortcut else produce_messages(request, partitions)
+        messages = produce_messages(request, partitions)
         sent = {entry.batch.topic_partition: entry for entry in batches}
         self._requests[self._next_request_id] = SentRequest(
             self._clock.monotonic_ms(), sent, messages if self._channels.logs_in else ()
         )
-        if shortcut:
-            batches[0].queue.drain()  # its next batch could overtake this one on the stream
-            shortcut.send(request, *partitions[0])
-        else:
-            self._writing = True
-            self._start(self._write(self._call, messages))
-
-    def _shortcut_for(
-        self, address: BrokerAddress, request: ProduceRequest, batches: list[SentBatch]
-    ) -> Shortcut | None:
-        """Returns the shortcut if this request can take it, and opens one when that is due."""
-        if not self._kafka_port or request.transactional_id:
-            return None
-        batch, now_s = batches[0].batch, self._now_s()
-        is_lone = not self._requests and len(batches) == batch.record_count == batch.attempts == 1
-        is_lone = is_lone and batch.base_sequence >= 0 and batch.size_bytes <= _LONE_BYTES_MAX
-        self._lone_requests = self._lone_requests + 1 if is_lone and now_s - self._sent_at_s < IDLE_S else 0
-        self._sent_at_s = now_s
-        if self._lone_requests < _LONE_REQUESTS_MIN:
-            return None
-        if self._shortcut is None or now_s >= self._shortcut.replace_at_s:
-            if self._shortcut is not None:
-                self._shortcut.close()
-            self._shortcut = Shortcut(self._channels, self._answered_alone, self.break_off)
-            self._shortcut.opening = self._start(self._shortcut.open(address.host, self._kafka_port, self._cluster_id))
-        return self._shortcut if self._shortcut.is_open else None
+        self._writing = True
+        self._start(self._write(self._call, messages))
 
     def break_off(self, error: KafkaError) -> None:
         """Abandons the stream. The outcome of everything on it is unknown."""
@@ -212,9 +172,12 @@ class ProduceStream:
 
     async def close(self) -> None:
         """Ends the stream without telling the owner."""
+        call, self._call = self._call, None
         self._requests = {}
         tasks = [*self._tasks, *([self._reader] if self._reader is not None else [])]
-        self._end_call()  # the result of the reader would keep the call and its channel alive: see `transport.py`
+        self._reader = None  # the result of the task would keep the call and its channel alive: see `transport.py`
+        if call is not None:
+            call.cancel()
         await end_tasks(*tasks)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -234,9 +197,7 @@ class ProduceStream:
     def _end_call(self) -> None:
         call, self._call, self._reader = self._call, None, None
         self._writing = False
-        self.address, self._kafka_port = None, 0
-        if self._shortcut is not None:
-            self._shortcut.close()
+        self.address = None
         if call is not None:
             call.cancel()
 
@@ -294,8 +255,6 @@ class ProduceStream:
         error: KafkaError | None = None
         try:
             while (response := await call.read()) is not grpc.aio.EOF:
-                if call is self._call and self._channels.allows_shortcut:
-                    self._kafka_port = response.kafka_port
                 self._answered(call, response)
             status = await call.code()
             if status is not grpc.StatusCode.OK:
@@ -304,20 +263,13 @@ class ProduceStream:
             error = translate(failure)
         self._ended(call, error)
 
-    def _answered_alone(self, response: ProduceResponse) -> None:
-        if any(sent.queue.waiting for sent in self._requests[response.request_id].batches.values()):
-            self._lone_requests = 0  # a batch had to wait for this one
-        self._answered(self._call, response)
-
     def _answered(self, call: Any, response: ProduceResponse) -> None:
         if call is not self._call:
             return
         if response.login_has_ended:
             address = self.address
             self._end_call()
-            if not all(sent.messages for sent in self._requests.values()):  # the shortcut's may have been carried out
-                self.break_off(NetworkError("the login has ended"))
-            elif self._requests and address is not None:
+            if self._requests and address is not None:
                 self._open_after_login(address)
             else:
                 self._on_writable()

@@ -309,7 +309,6 @@ class Sender:
                 broker_id,
                 self._cluster.channels,
                 self._clock,
-                cluster_id=self._cluster.cache.cluster_id or "",
                 on_response=self._on_response,
                 on_broken=self._on_broken,
                 on_writable=self.wake_here,

@@ -280,7 +280,6 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
         self.waiting = 0  # produce requests that arrived during a pause and have not been read
         self.metadata_snapshot: pb.MetadataResponse | None = None  # if set, the answer to Metadata requests
         self.disk: BrokerDisk | None = None  # what it reports
-        self.kafka_port = 0  # nothing listens there unless a test does
         self._server: Any = None
 
     async def start(self) -> None:
@@ -347,9 +346,7 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
                 response = self._response(entry, fault.error, message=fault.message)
             broken |= fault is not None and fault.break_stream
             responses.append(response)
-        if broken:
-            return None
-        return pb.ProduceResponse(request_id=request.request_id, partitions=responses, kafka_port=self.kafka_port)
+        return None if broken else pb.ProduceResponse(request_id=request.request_id, partitions=responses)
 
     async def _append(
         self, request: pb.ProduceRequest, entry: pb.PartitionProduceRequest

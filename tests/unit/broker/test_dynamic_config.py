@@ -74,9 +74,7 @@ async def running(folder: Path, properties: Mapping[str, str] = {}) -> AsyncIter
     assert config.kafka is not None
     async with one_broker(folder, config.kafka) as (broker, serving):
         watch = ConnectionWatch(config.grpc_limits, Mock(), has_logins=False)
-        parts = ReconfigurableParts(
-            serving.listener, None, watch, broker.replica_manager.log_dirs, broker.groups, Mock()
-        )
+        parts = ReconfigurableParts(serving.listener, None, watch, broker.replica_manager.log_dirs, broker.groups)
         dynamic = DynamicConfig(config, parts.prepare, broker.replica_manager.partitions.problems)
         yield Running(broker, serving, parts, dynamic, MetadataImage.empty())
 
@@ -165,23 +163,6 @@ def test_new_logins_meet_the_new_mechanisms(tmp_path: Path) -> None:
         async with running(tmp_path, {"listener.security.protocol.map": "KAFKA:SASL_PLAINTEXT"}) as node:
             await node.store({"listener.name.kafka.sasl.enabled.mechanisms": "SCRAM-SHA-256"})
             assert (await node.ask(handshake))[4:6] == b"\0\0"
-
-    asyncio.run(main())
-
-
-def test_the_sdk_is_sent_only_to_a_listener_with_the_security_of_grpc(tmp_path: Path) -> None:
-    (tmp_path / "key.pem").write_bytes(CertificateAuthority.create("CA", time.time()).issue("broker", hosts=[HOST]))
-    properties = {
-        "listener.security.protocol.map": "KAFKA:SASL_SSL,GRPC:SASL_SSL",
-        "ssl.keystore.location": str(tmp_path / "key.pem"),
-        "node.socket.dir": "/run/klamm",
-    }
-
-    async def main() -> None:
-        async with running(tmp_path, properties) as node:
-            for mechanism, name in (("SCRAM-SHA-256", ""), ("SCRAM-SHA-512", "KAFKA")):
-                await node.store({"listener.name.kafka.sasl.enabled.mechanisms": mechanism})
-                assert node.parts.service.listener_like_grpc == name
 
     asyncio.run(main())
 
