@@ -45,6 +45,9 @@ class Producer(TransactionMethods):
     failures until `delivery_timeout_ms` is over. With acks="all" and idempotence, which are the defaults, an
     acknowledged record is written exactly once and in order, and is not lost if a broker fails.
 
+    A record that fails is logged as a warning. If the program has not looked at its future, the end of the `with` block
+    also raises its error. `flush` and `close` do not.
+
     A signal handler or a finalizer (`__del__`) can interrupt `send` while it holds a lock that the background thread
     needs. If such code calls the client, it gets an IllegalStateError instead of waiting forever. Let it set a flag or
     raise SystemExit instead.
@@ -217,6 +220,8 @@ class Producer(TransactionMethods):
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.close()
+        if exc is None:
+            self._core.failures.raise_unseen()
 
 
 class AsyncProducer(AsyncTransactionMethods):
@@ -350,6 +355,8 @@ class AsyncProducer(AsyncTransactionMethods):
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
         await self.close()
+        if exc is None and self._core is not None:
+            self._core.failures.raise_unseen()
 
     def _started(self) -> ProducerCore:
         if self._core is None:

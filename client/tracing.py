@@ -23,6 +23,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import datetime, timedelta
+from functools import partial
 from time import time_ns
 from typing import Any, Final
 
@@ -34,7 +35,7 @@ from ..proto.errors import KafkaError
 from .async_consumer import AsyncConsumer as PlainAsyncConsumer
 from .consume.consumer_core import Polled
 from .consumer import Consumer as PlainConsumer
-from .produce.delivery_future import DeliveryFuture
+from .produce.delivery_future import DeliveryFuture, observe
 from .producer import AsyncProducer as PlainAsyncProducer
 from .producer import Producer as PlainProducer
 from .share_consumer import AsyncShareConsumer as PlainAsyncShareConsumer
@@ -133,7 +134,8 @@ class Producer(PlainProducer):
             _fail(span, error)
             span.end()
             raise
-        return future.add_both(_end_send, span)
+        observe(future, partial(_end_send, span))
+        return future
 
 
 class AsyncProducer(PlainAsyncProducer):
@@ -158,7 +160,8 @@ class AsyncProducer(PlainAsyncProducer):
             _fail(span, error)
             span.end()
             raise
-        return future.add_both(_end_send, span)
+        observe(future, partial(_end_send, span))
+        return future
 
 
 # --- consumers -----------------------------------------------------------------------------------------------------

@@ -140,7 +140,7 @@ class LoadProducer:
                 if not self._finish.is_set():
                     self._stop.wait(max(0.0, until - time.monotonic()))
             producer.flush()
-        self._ledger.settle(self._futures)
+            self._ledger.settle(self._futures)
 
     def finish(self) -> None:
         """Sends the remaining records without delay."""

@@ -62,23 +62,21 @@ class DeliveryFuture:
 
     def succeeded(self) -> bool:
         """Returns True if the record was written. It does not wait."""
-        batch, _ = self._place()
-        return batch.done and batch.error is None
+        return self.is_done and self._seen_error() is None
 
     def failed(self) -> bool:
         """Returns True if the record has failed; `exception` says why. It does not wait."""
-        return self._place()[0].error is not None
+        return self._seen_error() is not None
 
     @property
     def exception(self) -> KafkaError | None:
         """Returns why the record failed, or None if it was written or is still being sent."""
-        return self._place()[0].error
+        return self._seen_error()
 
     @property
     def value(self) -> RecordMetadata | None:
         """Returns where the record was written, or None if it failed or is still being sent."""
-        batch, index = self._place()
-        return self._metadata(batch, index) if batch.done and batch.error is None else None
+        return self._result() if self.succeeded() else None
 
     def get(self, timeout: float | None = None) -> RecordMetadata:
         """Waits for up to `timeout` seconds until the record is written.
@@ -103,10 +101,8 @@ class DeliveryFuture:
 
     async def settled(self) -> None:
         """Returns when the result is known, without raising an error."""
-        try:
-            await self
-        except KafkaError:
-            return
+        if not self.is_done:
+            await self._waiter()
 
     def add_callback(self, callback: Callable[..., Any], *args: Any, **kwargs: Any) -> DeliveryFuture:
         """Calls `callback(*args, metadata, **kwargs)` after success. It runs in the producer's thread and must be
@@ -126,28 +122,40 @@ class DeliveryFuture:
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
         if not self.is_done:
-            loop = asyncio.get_running_loop()
-            waiter: asyncio.Future[None] = loop.create_future()
-
-            def wake() -> None:
-                if not waiter.done():
-                    waiter.set_result(None)
-
-            def wake_from_anywhere() -> None:
-                try:
-                    loop.call_soon_threadsafe(wake)
-                except RuntimeError:
-                    pass  # the loop is closed, and nobody waits on it any more
-
-            self._listen(partial(self._on_done, wake_from_anywhere))
-            yield from waiter
+            yield from self._waiter()
         return self._result()
+
+    def _waiter(self) -> asyncio.Future[None]:
+        """Returns a future of the running loop that is done when the result is known."""
+        loop = asyncio.get_running_loop()
+        waiter: asyncio.Future[None] = loop.create_future()
+
+        def wake() -> None:
+            if not waiter.done():
+                waiter.set_result(None)
+
+        def wake_from_anywhere() -> None:
+            try:
+                loop.call_soon_threadsafe(wake)
+            except RuntimeError:
+                pass  # the loop is closed, and nobody waits on it any more
+
+        self._on_done(wake_from_anywhere)
+        return waiter
 
     def _place(self) -> tuple[ProducerBatch, int]:
         """Returns the current batch of the record and its index there, because batches can be split."""
         batch = self._batch
         index: int = self._added.offset
         return (batch, index) if batch.parts is None else batch.part_of(index)
+
+    def _seen_error(self) -> KafkaError | None:
+        """Returns the error, if there is one, and notes that the program has looked at it."""
+        batch, index = self._place()
+        error = batch.error
+        if error is not None and batch.mark_seen is not None:
+            batch.mark_seen(index)
+        return error
 
     def _listen(self, listener: Callable[[], None]) -> None:
         """Calls `listener` when the batch of this record is finished or split."""
@@ -165,7 +173,7 @@ class DeliveryFuture:
         if not batch.done:
             batch.add_listener(partial(self._on_failure, errback, args, kwargs))
         elif batch.error is not None:
-            _guarded(errback, *args, batch.error, **kwargs)
+            _guarded(errback, *args, self._seen_error(), **kwargs)
 
     def _on_done(self, listener: Callable[[], None]) -> None:
         batch, _ = self._place()
@@ -191,8 +199,9 @@ class DeliveryFuture:
 
     def _result(self) -> RecordMetadata:
         batch, index = self._place()
-        if batch.error is not None:
-            raise batch.error.with_traceback(None)
+        error = self._seen_error()
+        if error is not None:
+            raise error.with_traceback(None)
         return self._metadata(batch, index)
 
     def _metadata(self, batch: ProducerBatch, index: int) -> RecordMetadata:
@@ -222,6 +231,16 @@ def delivery_future(batch: ProducerBatch, index: int) -> DeliveryFuture:
     future._added = AddedRecord(index, -1)
     future._key_size = future._value_size = -1
     return future
+
+
+def observe(future: DeliveryFuture, observer: Callable[[RecordMetadata | KafkaError], None]) -> None:
+    """Calls `observer` with the result. Unlike with `add_both`, a failure does not count as looked at."""
+
+    def report() -> None:
+        error = future._place()[0].error
+        _guarded(observer, future._result() if error is None else error)
+
+    future._on_done(report)
 
 
 def _guarded(callback: Callable[..., Any], *args: Any, **kwargs: Any) -> None:

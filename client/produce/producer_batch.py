@@ -39,6 +39,7 @@ class ProducerBatch:
         "listeners",
         "log_append_time_ms",
         "loop",
+        "mark_seen",
         "parts",
         "place",
         "producer_epoch",
@@ -72,6 +73,7 @@ class ProducerBatch:
         self.base_offset = -1
         self.log_append_time_ms = -1
         self.error: KafkaError | None = None
+        self.mark_seen: Callable[[int], None] | None = None  # after a failure, see `Failure.mark_seen`
         self.done = False
         self.parts: list[tuple[int, ProducerBatch]] | None = None  # (index of the first record, batch) after a split
         self.listeners: deque[Listener] = deque()

@@ -36,6 +36,7 @@ from ..strategies.partitioner import KeyHashes, StickyPartition
 from .accumulator import BUSY, Accumulator, QueueForgottenError
 from .config import ProducerConfig
 from .delivery_future import DeliveryFuture, delivery_future
+from .failures import Failures
 from .flush import Flush
 from .partition_queue import PartitionQueue
 from .producer_batch import ProducerBatch
@@ -100,12 +101,17 @@ class ProducerCore:
             lock=threading.RLock(),
             loop=self._loop,
         )
+        self.failures = Failures()
         self.transactions = (
             None
             if config.transactional_id is None
-            else TransactionManager(config, self.cluster, accept=self._accept, flush=self.flushed, drop=self._drop)
+            else TransactionManager(
+                config, self.cluster, self.failures, accept=self._accept, flush=self.flushed, drop=self._drop
+            )
         )
-        self._sender = Sender(config, self.cluster, self._accumulator, self._on_release, self.transactions)
+        self._sender = Sender(
+            config, self.cluster, self._accumulator, self._on_release, self.transactions, self.failures
+        )
         self._topics: dict[str, _Topic] = {}  # each queue in it also belongs to the accumulator
         self._key_hashes = KeyHashes()
         self._partitioner = config.partitioner  # these two are needed for every record

@@ -29,6 +29,7 @@ from ..structs import BrokerAddress
 from .accumulator import Accumulator
 from .config import ProducerConfig
 from .delays import DelayLog
+from .failures import Failures
 from .partition_queue import PartitionQueue
 from .produce_stream import ProduceStream, SentBatch
 from .producer_batch import ProducerBatch, split_batch
@@ -87,6 +88,7 @@ class Sender:
         accumulator: Accumulator,
         on_release: Callable[[], None],
         transactions: TransactionManager | None,
+        failures: Failures,
     ) -> None:
         self._config = config
         self._cluster = cluster
@@ -94,6 +96,7 @@ class Sender:
         self._accumulator = accumulator
         self._on_release = on_release  # called without the lock when memory becomes free
         self._transactions = transactions
+        self._failures = failures
         self._compression = record_codec.compression_number(config.compression_type)
         # With acks=0 nothing is sent again, so a broker that is slow, as under a quota, is better than none.
         self._timeout_ms = config.delivery_timeout_ms if config.acks == 0 else config.request_timeout_ms
@@ -147,15 +150,21 @@ class Sender:
             self._accumulator.active.clear()
             self._accumulator.used_bytes = 0
         for batch in unfinished:
-            batch.fail(error)
+            self._report_failure(batch, error)
+        self._failures.end_log_interval()
         self._on_release()
 
     def drop(self, error: KafkaError) -> None:
-        """Everything unfinished fails with `error`, because its transaction is aborted. Late responses are ignored."""
+        """Everything unfinished fails with `error`, because its transaction is aborted. Late responses are ignored.
+
+        These records are not reported one by one: the program has asked for the abort, or its commit will fail.
+        """
         with self._accumulator.lock, self._accumulator.busy:
             for queue in list(self._accumulator.active.values()):
                 for batch in [*queue.in_flight, *queue.waiting]:
-                    self._fail(queue, batch, error)
+                    queue.failed(batch)
+                    self._accumulator.release(queue, batch)
+                    self._completed.append(partial(batch.fail, error))
                 queue.retry_at_ms = 0
         self._deliver()
 
@@ -336,8 +345,10 @@ class Sender:
 
     def _on_response(self, sent: SentBatch, response: PartitionProduceResponse) -> None:
         queue, batch, attempt = sent
+        code = ErrorCode.of(response.error_code)
+        if self._config.acks == 0 and code is not ErrorCode.NONE:
+            self._report_loss(batch, error_for(code, response.error_message or code.message))
         with self._accumulator.lock, self._accumulator.busy:
-            code = ErrorCode.of(response.error_code)
             if self._config.acks == 0 and code in _NO_LONGER_LEADER:
                 # The records are lost, but the leader must still be updated for the next ones.
                 self._find_leader(queue, response)
@@ -409,8 +420,9 @@ class Sender:
         if self.closed:
             return
         logger.info("produce_stream_broken broker=%d requests=%d error=%s", stream.broker_id, len(sent), error)
-        if sent and self._config.acks == 0:
-            logger.warning("records_may_be_lost acks=0 batches=%d error=%s", len(sent), error)
+        if self._config.acks == 0:
+            for _, batch, _ in sent:
+                self._report_loss(batch, NetworkError(f"{error}; the records may or may not have been written"))
         wait_ms = self._backoff.next_ms()
         stream.retry_at_ms = self._clock.monotonic_ms() + int(wait_ms)
         with self._accumulator.lock, self._accumulator.busy:
@@ -434,9 +446,18 @@ class Sender:
     def _fail(self, queue: PartitionQueue, batch: ProducerBatch, error: KafkaError) -> None:
         queue.failed(batch)
         self._accumulator.release(queue, batch)
-        self._completed.append(partial(batch.fail, error))
+        self._completed.append(partial(self._report_failure, batch, error))
         if self._transactions is not None:
             self._transactions.failed(error)
+
+    def _report_failure(self, batch: ProducerBatch, error: KafkaError) -> None:
+        failure = self._failures.add(batch.topic_partition, batch.record_count, error)
+        batch.mark_seen = failure.mark_seen
+        batch.fail(error)
+
+    def _report_loss(self, batch: ProducerBatch, error: KafkaError) -> None:
+        """Reports a failure with acks=0, which no future shows: they have all succeeded when the batch was sent."""
+        self._failures.add(batch.topic_partition, batch.record_count, error)
 
     def _deliver(self) -> None:
         """Calls listeners. This happens without the lock, because a user's callback may send the next record."""

@@ -44,6 +44,7 @@ from ..network.cluster_client import ClusterClient
 from ..network.coordinator import CoordinatorClient
 from .config import ProducerConfig
 from .delays import coordinator_delay_log
+from .failures import Failures
 from .producer_session import ProducerSession
 
 logger = logging.getLogger(__name__)
@@ -81,6 +82,7 @@ class TransactionManager:
         self,
         config: ProducerConfig,
         cluster: ClusterClient,
+        failures: Failures,
         *,
         accept: Callable[[bool], None],
         flush: Callable[[], Awaitable[None]],
@@ -96,6 +98,7 @@ class TransactionManager:
         self.state = State.NEW
         self.maybe_committed = False  # the coordinator may have been asked to commit, and has not answered
         self._config = config
+        self._failures = failures
         self._accept = accept
         self._flush = flush
         self._drop = drop
@@ -168,6 +171,8 @@ class TransactionManager:
             self.state = State.ABORTING
             self._accept(False)
             self._drop(TransactionAbortedError("the transaction was aborted"))
+            if not self._closed:
+                self._failures.dismiss()  # the program does not want these records any more
 
     def _drop_the_rest(self, producer_epoch: int, error: KafkaError) -> None:
         if self._error is not None and self.producer_epoch == producer_epoch:
@@ -258,6 +263,8 @@ class TransactionManager:
             if not scope.expired():
                 scope.reschedule(now_s)
         if self.has_open and not self.maybe_committed:
+            if self.state is State.OPEN:
+                logger.warning("transaction_aborted_by_close transactional_id=%s", self.transactional_id)
             try:
                 async with asyncio.timeout(timeout_ms / 1000), self._turn:
                     self._deadline_ms = self._cluster.clock.monotonic_ms() + int(timeout_ms) + _GRACE_MS
@@ -414,6 +421,7 @@ class TransactionManager:
         self._error = None
 
     def _abortable_error(self) -> TransactionAbortableError:
+        self._failures.dismiss()  # this error tells the program
         error = TransactionAbortableError(
             f"the transaction cannot be committed: {self._error}; abort it, then send its records again"
         )

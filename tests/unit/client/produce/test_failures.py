@@ -1,0 +1,162 @@
+"""A record that fails is logged, and raised at the end of `with` unless the program has looked at its future."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import pytest
+from harness.fake_broker import FakeCluster, ProduceFault
+from klamm.client import AsyncProducer, DeliveryFuture, Producer, TopicPartition, tracing
+from klamm.client.network.loop_thread import loop_thread
+from klamm.client.produce.failures import Failure, Failures
+from klamm.proto.errors import (
+    ErrorCode,
+    IllegalStateError,
+    InvalidRecordError,
+    KafkaError,
+    KafkaTimeoutError,
+    NetworkError,
+    TransactionAbortableError,
+    TransactionAbortedError,
+)
+from unit.client.test_blocking_clients import cluster as cluster
+
+
+def refuse_all(cluster: FakeCluster, error: ErrorCode = ErrorCode.INVALID_RECORD) -> None:
+    cluster.faults.append(ProduceFault(error=error, times=10**6))
+
+
+def logged(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [record.getMessage() for record in caplog.records if record.name == Failures.__module__]
+
+
+@pytest.mark.parametrize(
+    ("fault", "arguments", "expected"),
+    [
+        ({"error": ErrorCode.INVALID_RECORD}, {}, InvalidRecordError),
+        ({"error": ErrorCode.INVALID_RECORD}, {"acks": 0}, InvalidRecordError),
+        ({"error": ErrorCode.NOT_ENOUGH_REPLICAS}, {"delivery_timeout_ms": 50}, KafkaTimeoutError),
+        ({"break_stream": True}, {"retries": 0}, NetworkError),
+        ({"break_stream": True}, {"acks": 0}, NetworkError),
+    ],
+)
+def test_a_failure_is_logged_and_raised(
+    cluster: FakeCluster,
+    caplog: pytest.LogCaptureFixture,
+    fault: dict[str, Any],
+    arguments: dict[str, Any],
+    expected: type[KafkaError],
+) -> None:
+    async def send_with_asyncio() -> None:
+        async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers, **arguments) as producer:
+            await producer.send("orders", b"x")
+            await producer.flush()
+
+    cluster.faults.append(ProduceFault(**fault, times=10**6))
+    with pytest.raises(expected), Producer(bootstrap_servers=cluster.bootstrap_servers, **arguments) as producer:
+        producer.send("orders", b"x").add_callback(print)
+    with pytest.raises(expected):
+        loop_thread().run(send_with_asyncio())
+    assert ["orders" in line and expected.__name__ in line for line in logged(caplog)] == [True, True]
+
+
+@pytest.mark.parametrize(
+    "look",
+    [
+        lambda future: future.get(),
+        lambda future: future.add_errback(print),
+        lambda future: future.wait() and future.exception,
+        lambda future: future.wait() and future.failed(),
+        lambda future: future.wait() and future.succeeded(),
+        lambda future: future.wait() and future.value,
+    ],
+)
+def test_a_failure_that_was_looked_at_is_not_raised(
+    cluster: FakeCluster, look: Callable[[DeliveryFuture], object]
+) -> None:
+    refuse_all(cluster)
+    with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer, suppress(InvalidRecordError):
+        look(producer.send("orders", b"x"))
+    assert producer._core.failures.count == 1
+
+
+def test_a_look_counts_only_for_its_record_and_only_after_the_failure(cluster: FakeCluster) -> None:
+    refuse_all(cluster)
+    producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
+    with pytest.raises(InvalidRecordError, match="'orders', partition 2"), producer:
+        first = producer.send("orders", b"x", partition=2)
+        second = producer.send("orders", b"y", partition=2)
+        assert not first.failed()
+        producer.flush()
+        assert second.failed() and second.failed()
+
+
+def test_a_span_is_not_a_look(cluster: FakeCluster) -> None:
+    refuse_all(cluster)
+    with pytest.raises(InvalidRecordError), tracing.Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+        producer.send("orders", b"x")
+
+
+def test_the_exception_of_the_block_is_not_replaced(cluster: FakeCluster, caplog: pytest.LogCaptureFixture) -> None:
+    refuse_all(cluster)
+    with pytest.raises(ZeroDivisionError), Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+        producer.send("orders", b"x")
+        raise ZeroDivisionError
+    assert len(logged(caplog)) == 1
+
+
+def test_records_that_close_gives_up_are_reported(cluster: FakeCluster, caplog: pytest.LogCaptureFixture) -> None:
+    producer = Producer(bootstrap_servers=cluster.bootstrap_servers, linger_ms=60_000)
+    producer.send("orders", b"x")
+    producer.close(timeout=0)
+    assert IllegalStateError.__name__ in logged(caplog)[0]
+
+
+def test_a_transaction_reports_its_own_failures(cluster: FakeCluster) -> None:
+    refuse_all(cluster)
+    with Producer(bootstrap_servers=cluster.bootstrap_servers, transactional_id="shop") as producer:
+        with pytest.raises(TransactionAbortedError), producer.transaction():
+            producer.send("orders", b"x")
+        producer.begin_transaction()
+        producer.send("orders", b"x")
+        with pytest.raises(TransactionAbortableError):
+            producer.commit_transaction()
+
+
+def test_an_abort_is_no_failure(cluster: FakeCluster, caplog: pytest.LogCaptureFixture) -> None:
+    with Producer(bootstrap_servers=cluster.bootstrap_servers, transactional_id="shop", linger_ms=60_000) as producer:
+        producer.begin_transaction()
+        producer.send("orders", b"x")
+        producer.abort_transaction()
+    assert not logged(caplog)
+
+
+def test_a_transaction_that_nobody_ends_is_reported(cluster: FakeCluster, caplog: pytest.LogCaptureFixture) -> None:
+    refuse_all(cluster)
+    producer = Producer(bootstrap_servers=cluster.bootstrap_servers, transactional_id="shop")
+    with pytest.raises(InvalidRecordError), producer:
+        producer.begin_transaction()
+        producer.send("orders", b"x").wait()
+    assert "transaction_aborted_by_close" in caplog.text
+
+
+@pytest.mark.slow
+def test_many_failures_fill_neither_the_log_nor_the_memory(caplog: pytest.LogCaptureFixture) -> None:
+    failures = Failures()
+    error = InvalidRecordError("no key")
+
+    async def fail() -> None:
+        for number in range(5000):
+            failures.add(TopicPartition(f"topic-{number}", 0), 1, error)
+        failures.end_log_interval()
+
+    asyncio.run(fail())
+    assert len(logged(caplog)) == 11
+    assert "records=4990" in logged(caplog)[-1]
+    assert not any(type(alive) is Failure and alive.error is error for alive in gc.get_objects())
+    with pytest.raises(InvalidRecordError, match="5000"):
+        failures.raise_unseen()
