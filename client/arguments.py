@@ -9,11 +9,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
-from typing import Annotated, Any, Final, Literal, Protocol, get_args, get_type_hints
+from typing import Annotated, Any, Final, Generic, Literal, Protocol, get_args, get_type_hints
+
+from typing_extensions import TypeForm
 
 from ..proto.errors import KafkaConfigurationError
 from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX, RECORD_BATCH_BYTES_MAX
+from .consumer_record import K, V
 from .security import SECURITY_DEFAULTS, SecurityArguments
+from .serialization.registry import SchemaRegistry, SchemaSource
 from .strategies.assignors import Assignor
 from .strategies.partitioner import Partitioner
 from .structs import LostJob
@@ -55,14 +59,28 @@ class CommonArguments(SecurityArguments, total=False):
     """Ignored. Programs for kafka-python and aiokafka use it to choose a version of Kafka's protocol."""
 
 
-class _RecordClientArguments(CommonArguments, total=False):
+class _RecordClientArguments(CommonArguments, Generic[V, K], total=False):
+    value_type: Annotated[TypeForm[V], Argument(None)]
+    """The type of the values: a pydantic model, a dataclass, a msgspec Struct, a Protobuf message, or a union. Add
+    `| None` to allow tombstones.
+    """
+    key_type: Annotated[TypeForm[K], Argument(None)]
+    """The same for keys. A `str`, an `int` or a `UUID` is written as plain text."""
+    registry: Annotated[SchemaRegistry | None, Argument(None)]
+    """A `klamm.schemas.Registry` for the schemas of these types. None: records are plain JSON or Protobuf."""
+    value_schema: Annotated[SchemaSource | None, Argument(None)]
+    """A schema as text, a dict or a `Path`, or "latest". A producer writes with it, instead of deriving one from the
+    type. A consumer converts Avro records to it.
+    """
+    key_schema: Annotated[SchemaSource | None, Argument(None)]
+    """The same for keys."""
     retry_backoff_ms: Annotated[int, _integer(20)]
     """The delay before a first retry."""
     metadata_max_age_ms: Annotated[int, _integer(300_000)]
     """Metadata is updated after this time even without a reason."""
 
 
-class ProducerArguments(_RecordClientArguments, total=False):
+class ProducerArguments(_RecordClientArguments[V, K], total=False):
     """The arguments of `Producer` and `AsyncProducer`."""
 
     key_serializer: Annotated[Serializer | SerializerObject | None, Argument(None)]
@@ -101,7 +119,7 @@ class ProducerArguments(_RecordClientArguments, total=False):
     """Whether retries are prevented from writing a record twice. None: yes, unless other arguments exclude it."""
 
 
-class _ReaderArguments(_RecordClientArguments, total=False):
+class _ReaderArguments(_RecordClientArguments[V, K], total=False):
     key_deserializer: Annotated[Deserializer | DeserializerObject | None, Argument(None)]
     """Turns bytes into keys. None: they stay bytes."""
     value_deserializer: Annotated[Deserializer | DeserializerObject | None, Argument(None)]
@@ -112,7 +130,7 @@ class _ReaderArguments(_RecordClientArguments, total=False):
     """Iteration ends if there is no record for this long."""
 
 
-class ConsumerArguments(_ReaderArguments, total=False):
+class ConsumerArguments(_ReaderArguments[V, K], total=False):
     """The arguments of `Consumer` and `AsyncConsumer`."""
 
     default_offset_commit_callback: Annotated[Callable[..., Any] | None, _function()]
@@ -156,7 +174,7 @@ class ConsumerArguments(_ReaderArguments, total=False):
     """Whether to check batches for damage."""
 
 
-class ShareConsumerArguments(_ReaderArguments, total=False):
+class ShareConsumerArguments(_ReaderArguments[V, K], total=False):
     """The arguments of `ShareConsumer` and `AsyncShareConsumer`. Attempts and locks are settings of the group."""
 
     group_id: Annotated[str | None, _name()]

@@ -8,7 +8,7 @@ import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Collection, Mapping
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, Generic, Self, Unpack
 
 from ..proto.identifiers import TopicPartition
 from .arguments import ConsumerArguments
@@ -18,11 +18,12 @@ from .consume.consumer_core import ConsumerCore, Polled, Taken
 from .consume.group.consumer_group import ConsumerGroup
 from .consume.group.offsets import CommitCallback
 from .consume.group.rebalance import OnLoop, Steps
+from .consumer_record import K, V
 from .network.cluster_client import NEVER_CONNECTED
 from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
 
 
-class AsyncConsumer(ConsumerBase):
+class AsyncConsumer(ConsumerBase, Generic[V, K]):
     """A consumer for asyncio. It can be created anywhere, and is started and used on one event loop.
 
     Example:
@@ -38,7 +39,7 @@ class AsyncConsumer(ConsumerBase):
         asyncio.run(main())
     """
 
-    def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments]) -> None:
+    def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments[V, K]]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = consumer_config(arguments)
         self._topics = topics
@@ -62,7 +63,7 @@ class AsyncConsumer(ConsumerBase):
                 await self.close(autocommit=False, timeout_ms=0)
                 raise
 
-    async def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled:
+    async def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
         """Like `Consumer.poll`."""
         return await self._take(timeout_ms, max_records, {})
 
@@ -178,14 +179,14 @@ class AsyncConsumer(ConsumerBase):
 
     getmany = poll
 
-    async def getone(self) -> ConsumerRecord:
+    async def getone(self) -> ConsumerRecord[V, K]:
         """Waits for the next record and returns it."""
         while True:
             polled = await self.poll(timeout_ms=3_600_000, max_records=1)
             for records in polled.values():
                 return records[0]
 
-    async def __aiter__(self) -> AsyncIterator[ConsumerRecord]:
+    async def __aiter__(self) -> AsyncIterator[ConsumerRecord[V, K]]:
         core = self._of_core()
         timeout_ms = self._config.consumer_timeout_ms
         while True:

@@ -21,7 +21,7 @@ import weakref
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import CancelledError, Future, wait
 from types import TracebackType
-from typing import Any, Final, Self, Unpack
+from typing import Any, Final, Generic, Self, Unpack
 
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
@@ -34,6 +34,7 @@ from .consume.consumer_core import ConsumerCore, Polled, Taken
 from .consume.group.consumer_group import ConsumerGroup
 from .consume.group.offsets import CommitCallback
 from .consume.group.rebalance import OnLoop, Steps
+from .consumer_record import K, V
 from .network.cluster_client import NEVER_CONNECTED
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
@@ -46,7 +47,7 @@ _AT_EXIT_TIMEOUT_MS: Final = 2000
 """How long a consumer that was never closed may take to leave its group at exit. The cluster may already be gone."""
 
 
-class Consumer(ConsumerBase):
+class Consumer(ConsumerBase, Generic[V, K]):
     """Reads records. Only one thread may use it at a time. The arguments are kafka-python's; `ConsumerArguments`
     has their defaults.
 
@@ -67,7 +68,7 @@ class Consumer(ConsumerBase):
                 print(record.key, record.value)
     """
 
-    def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments]) -> None:
+    def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments[V, K]]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = consumer_config(arguments)
         refuse_async(self._config.deserializer, "Consumer")
@@ -88,7 +89,7 @@ class Consumer(ConsumerBase):
                 self.close(autocommit=False, timeout_ms=0)
                 raise
 
-    def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled:
+    def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
         """Returns records by partition, in order. If none have been fetched yet, it waits for up to `timeout_ms`.
 
         :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
@@ -229,12 +230,12 @@ class Consumer(ConsumerBase):
         finally:
             core.unsubscribe()
 
-    def __iter__(self) -> Iterator[ConsumerRecord]:
+    def __iter__(self) -> Iterator[ConsumerRecord[V, K]]:
         if self._iterator is None:
             self._iterator = RecordIterator(self._next_run)
         return self._iterator
 
-    def __next__(self) -> ConsumerRecord:
+    def __next__(self) -> ConsumerRecord[V, K]:
         for record in self._iterator or self:  # not next(): see RecordIterator
             return record
         raise StopIteration

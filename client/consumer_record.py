@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, Generic
+
+from typing_extensions import TypeVar
+
+# The value comes first, so that `ConsumerRecord[Order]` is enough where the key has no type.
+V = TypeVar("V", default=Any)
+K = TypeVar("K", default=Any)
+V_co = TypeVar("V_co", default=Any, covariant=True)
+K_co = TypeVar("K_co", default=Any, covariant=True)
 
 _FIELDS: Final = (
     *("topic", "partition", "leader_epoch", "offset", "timestamp", "timestamp_type", "key", "value", "headers"),
@@ -11,12 +19,15 @@ _FIELDS: Final = (
 )
 
 
-class ConsumerRecord:
+class ConsumerRecord(Generic[V_co, K_co]):
     """A record, as a consumer returns it. It has kafka-python's fields, and can be used like its named tuple.
 
     `leader_epoch` is that of its batch. `timestamp_type` is 0 if the producer has set the time (CreateTime), 1 if the
     broker has (LogAppendTime), and -1 if that is unknown. A size is -1 if the record has no such part. `checksum` is
     always None.
+
+    In annotations, `ConsumerRecord[Order]` has an `Order` as its value, and `ConsumerRecord[Order, str]` also a `str`
+    as its key.
 
     Example:
 
@@ -38,8 +49,8 @@ class ConsumerRecord:
         offset: int,
         timestamp: int,
         timestamp_type: int,
-        key: Any,
-        value: Any,
+        key: K_co,
+        value: V_co,
         headers: list[tuple[str, bytes | None]] | None,
         checksum: None,
         serialized_key_size: int,

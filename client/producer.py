@@ -10,10 +10,11 @@ import time
 import weakref
 from datetime import datetime, timedelta
 from types import TracebackType
-from typing import Any, Final, Self, Unpack
+from typing import Any, Final, Generic, Self, Unpack
 
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from .arguments import ProducerArguments
+from .consumer_record import K, V
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .produce.config import producer_config
@@ -37,7 +38,7 @@ whether everything is done.
 """
 
 
-class Producer(TransactionMethods):
+class Producer(TransactionMethods, Generic[V, K]):
     """Sends records. It can be used from several threads. The arguments are kafka-python's; `ProducerArguments`
     has their defaults.
 
@@ -61,7 +62,7 @@ class Producer(TransactionMethods):
             print(sent.partition, sent.offset)
     """
 
-    def __init__(self, **arguments: Unpack[ProducerArguments]) -> None:
+    def __init__(self, **arguments: Unpack[ProducerArguments[V, K]]) -> None:
         """A new producer connects on first use.
 
         :raises KafkaConfigurationError: names the argument that is not valid
@@ -83,8 +84,8 @@ class Producer(TransactionMethods):
     def send(
         self,
         topic: str,
-        value: Any = None,
-        key: Any = None,
+        value: V | None = None,
+        key: K | None = None,
         headers: Headers | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
@@ -102,21 +103,23 @@ class Producer(TransactionMethods):
         :raises KafkaError: the key or value is not bytes, or the partition does not exist
         """
         core = self._core
+        key_bytes: Any = key
+        value_bytes: Any = value
         if (
             self._serializes
             or (type(value) is not bytes and value is not None)
             or (key is not None and type(key) is not bytes)
         ):
-            key, value, headers = self._serializer.serialize(topic, key, value, headers)
+            key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             if not knows_inbox(core.cluster, topic):
                 core.check_accepts()
                 self._thread.run(find_inbox(core.cluster, topic, self._config.max_block_ms))
-        future = core.try_send(topic, value, key, headers, partition, timestamp_ms)
+        future = core.try_send(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
         if future is not None:
             return future
-        return self._send_bytes(topic, value, key, headers, partition, timestamp_ms)
+        return self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
 
     def _send_bytes(
         self,
@@ -224,7 +227,7 @@ class Producer(TransactionMethods):
             self._core.failures.raise_unseen()
 
 
-class AsyncProducer(AsyncTransactionMethods):
+class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
     """A producer for asyncio. It can be created anywhere, and is started and used on one event loop. Its names follow
     aiokafka.
 
@@ -241,7 +244,7 @@ class AsyncProducer(AsyncTransactionMethods):
         asyncio.run(main())
     """
 
-    def __init__(self, **arguments: Unpack[ProducerArguments]) -> None:
+    def __init__(self, **arguments: Unpack[ProducerArguments[V, K]]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = producer_config(arguments)
         self._serializer = self._config.serializer
@@ -257,8 +260,8 @@ class AsyncProducer(AsyncTransactionMethods):
     async def send(
         self,
         topic: str,
-        value: Any = None,
-        key: Any = None,
+        value: V | None = None,
+        key: K | None = None,
         headers: Headers | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
@@ -268,14 +271,14 @@ class AsyncProducer(AsyncTransactionMethods):
         """Sends a record and returns a future, which can be awaited. Raises the same errors as `Producer.send`."""
         core = self._started()
         if self._serializer.is_async:
-            key, value, headers = await self._serializer.serialize_async(topic, key, value, headers)
+            key_bytes, value_bytes, headers = await self._serializer.serialize_async(topic, key, value, headers)
         else:
-            key, value, headers = self._serializer.serialize(topic, key, value, headers)
+            key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             if not knows_inbox(core.cluster, topic):
                 await find_inbox(core.cluster, topic, self._config.max_block_ms)
-        return await self._send_bytes(topic, value, key, headers, partition, timestamp_ms)
+        return await self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
 
     async def _send_bytes(
         self,
@@ -301,8 +304,8 @@ class AsyncProducer(AsyncTransactionMethods):
     async def send_and_wait(
         self,
         topic: str,
-        value: Any = None,
-        key: Any = None,
+        value: V | None = None,
+        key: K | None = None,
         headers: Headers | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,

@@ -19,11 +19,12 @@ import weakref
 from collections.abc import Coroutine, Iterable, Mapping
 from contextlib import AbstractContextManager, suppress
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, Generic, Self, Unpack
 
 from ..proto.errors import BadRecordError, IllegalArgumentError, IllegalStateError, KafkaError
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
+from .consumer_record import K, V
 from .network.waiter import Waiter
 from .serialization.conversion import refuse_async
 from .share.config import share_consumer_config
@@ -76,7 +77,7 @@ class _ShareConsumerBase:
         return self._config.request_timeout_ms if timeout_ms is None else timeout_ms
 
 
-class ShareConsumer(_ShareConsumerBase):
+class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
     """Takes jobs from topics as a member of a share group. `ShareConsumerArguments` has the arguments.
 
     `for job in consumer` waits for jobs until `stop_taking`, `close` or `consumer_timeout_ms` ends it. Several threads
@@ -97,7 +98,7 @@ class ShareConsumer(_ShareConsumerBase):
                 worker.stop_taking()  # a real worker would go on
     """
 
-    def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments]) -> None:
+    def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments[V, K]]) -> None:
         """With topics, it calls `subscribe`.
 
         :raises KafkaConfigurationError: names the argument that is not valid
@@ -121,7 +122,7 @@ class ShareConsumer(_ShareConsumerBase):
         self._runtime.thread.run(self._runtime.subscribe(names))
         self._topics = names
 
-    def poll(self, timeout_ms: float = 0) -> Job | None:
+    def poll(self, timeout_ms: float = 0) -> Job[V, K] | None:
         """Returns the next job, or None if there is none within `timeout_ms`.
 
         A job that cannot be deserialized counts as one that failed in `with job:`. It is released, and the next call
@@ -168,7 +169,7 @@ class ShareConsumer(_ShareConsumerBase):
         self._check_open()
         return self
 
-    def __next__(self) -> Job:
+    def __next__(self) -> Job[V, K]:
         job = self._poll(self._config.consumer_timeout_ms)
         if job is None:
             raise StopIteration
@@ -202,7 +203,7 @@ class ShareConsumer(_ShareConsumerBase):
         self.close()
 
 
-class AsyncShareConsumer(_ShareConsumerBase):
+class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
     """A `ShareConsumer` for asyncio. Several tasks may loop over it at once, with `async for`.
 
     Its connection is in a background thread, so locks are renewed even while a job blocks the event loop.
@@ -222,7 +223,7 @@ class AsyncShareConsumer(_ShareConsumerBase):
         asyncio.run(main())
     """
 
-    def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments]) -> None:
+    def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments[V, K]]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         super().__init__(arguments)
         self._first_topics = _topic_names(topics) if topics else []
@@ -238,7 +239,7 @@ class AsyncShareConsumer(_ShareConsumerBase):
         await self._in_background(self._runtime.subscribe(names))
         self._topics = names
 
-    async def poll(self, timeout_ms: float = 0) -> Job | None:
+    async def poll(self, timeout_ms: float = 0) -> Job[V, K] | None:
         """Like `ShareConsumer.poll`. Cancelling it loses no job."""
         self._check_open()
         return await self._poll(timeout_ms)
@@ -277,7 +278,7 @@ class AsyncShareConsumer(_ShareConsumerBase):
         self._check_open()
         return self
 
-    async def __anext__(self) -> Job:
+    async def __anext__(self) -> Job[V, K]:
         job = await self._poll(self._config.consumer_timeout_ms)
         if job is None:
             raise StopAsyncIteration

@@ -35,6 +35,7 @@ from ..proto.errors import KafkaError
 from .async_consumer import AsyncConsumer as PlainAsyncConsumer
 from .consume.consumer_core import Polled
 from .consumer import Consumer as PlainConsumer
+from .consumer_record import K, V
 from .produce.delivery_future import DeliveryFuture, observe
 from .producer import AsyncProducer as PlainAsyncProducer
 from .producer import Producer as PlainProducer
@@ -112,14 +113,14 @@ def _end_send(span: Span, outcome: RecordMetadata | KafkaError) -> None:
     span.end()
 
 
-class Producer(PlainProducer):
+class Producer(PlainProducer[V, K]):
     """A `klamm.client.Producer` with a span `send <topic>` for each record, which ends with its acknowledgement."""
 
     def send(
         self,
         topic: str,
-        value: Any = None,
-        key: Any = None,
+        value: V | None = None,
+        key: K | None = None,
         headers: Any = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
@@ -138,14 +139,14 @@ class Producer(PlainProducer):
         return future
 
 
-class AsyncProducer(PlainAsyncProducer):
+class AsyncProducer(PlainAsyncProducer[V, K]):
     """A `klamm.client.AsyncProducer` with the same spans."""
 
     async def send(
         self,
         topic: str,
-        value: Any = None,
-        key: Any = None,
+        value: V | None = None,
+        key: K | None = None,
         headers: Any = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
@@ -234,13 +235,13 @@ def _committing(consumer: Any) -> Iterator[None]:
             raise
 
 
-class Consumer(PlainConsumer):
+class Consumer(PlainConsumer[V, K]):
     """A `klamm.client.Consumer` with spans `poll <topic>` and `commit`.
 
     Your own work on a record gets a span `process <topic>` with `with consumer.processing(record):`.
     """
 
-    def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled:
+    def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
         """Polls like the plain consumer, with a span for each topic that has returned records."""
         began_ns = time_ns()
         polled = super().poll(timeout_ms, max_records)
@@ -257,10 +258,10 @@ class Consumer(PlainConsumer):
             super().commit(offsets, timeout_ms)
 
 
-class AsyncConsumer(PlainAsyncConsumer):
+class AsyncConsumer(PlainAsyncConsumer[V, K]):
     """A `klamm.client.AsyncConsumer` with the same spans."""
 
-    async def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled:
+    async def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
         """Polls like the plain consumer, with a span for each topic that has returned records."""
         began_ns = time_ns()
         polled = await super().poll(timeout_ms, max_records)
@@ -277,14 +278,14 @@ class AsyncConsumer(PlainAsyncConsumer):
             await super().commit(offsets, timeout_ms)
 
 
-class ShareConsumer(PlainShareConsumer):
+class ShareConsumer(PlainShareConsumer[V, K]):
     """A `klamm.client.ShareConsumer` in which each `with job:` is a span `process <topic>`, linked to the sender."""
 
     def _around_work(self, record: ConsumerRecord) -> Any:
         return _processing(self, record)
 
 
-class AsyncShareConsumer(PlainAsyncShareConsumer):
+class AsyncShareConsumer(PlainAsyncShareConsumer[V, K]):
     """A `klamm.client.AsyncShareConsumer` with the same spans."""
 
     def _around_work(self, record: ConsumerRecord) -> Any:

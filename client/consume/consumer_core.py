@@ -20,6 +20,7 @@ from ...proto.errors import (
 )
 from ...proto.identifiers import TopicPartition
 from ...transport.cancellation import end_tasks
+from ..consumer_record import K, V
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.loop_thread import FORK_ADVICE
@@ -36,7 +37,7 @@ from .positions import BatchReader, PartitionPosition
 
 logger = logging.getLogger(__name__)
 
-Polled = dict[TopicPartition, list[ConsumerRecord]]
+Polled = dict[TopicPartition, list[ConsumerRecord[V, K]]]
 
 _MISSING_WARNING_DELAY_MS: Final = 1000
 """Programs often start together, so a topic may be created a moment after its consumer."""

@@ -9,6 +9,7 @@ from typing import Any, Literal
 from ...proto.errors import KafkaConfigurationError
 
 Part = Literal["key", "value"]
+Direction = Literal["serialize", "deserialize"]
 HeaderList = list[tuple[str, bytes | None]]
 
 
@@ -24,6 +25,8 @@ class Conversion:
     """Replaces `convert` on an event loop."""
     needs_event_loop: bool = False
     """True if only `convert_async` works."""
+    allows_none: bool = True
+    """If False, a consumer takes a record without this part for a bad one."""
 
     async def on_event_loop(self, content: Any, topic: str, headers: HeaderList) -> Any:
         """Converts with the function that suits an event loop."""

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from ...proto.errors import BadRecordError, KafkaConfigurationError, RetriableError, SchemaRegistryError
 from ..consumer_record import ConsumerRecord
 from . import confluent
-from .conversion import Part, RecordConversion
+from .conversion import Conversion, Part, RecordConversion
 
 
 class RecordDeserializer(RecordConversion):
-    """Deserializes the records of one consumer. A missing key or value stays None."""
+    """Deserializes the records of one consumer. No deserializer is called for a missing key or value."""
+
+    def __init__(self, for_key: Conversion | None, for_value: Conversion | None) -> None:
+        super().__init__(for_key, for_value)
+        self._needs_key = for_key is not None and not for_key.allows_none
+        self._needs_value = for_value is not None and not for_value.allows_none
 
     def deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
         """Returns a copy of a raw record, with its key and value deserialized.
@@ -31,7 +36,7 @@ class RecordDeserializer(RecordConversion):
                 value = self._for_value.convert(value, record.topic, headers)
         except Exception as error:  # noqa: BLE001  # a user's function can raise anything
             _raise_for(error, record, part)
-        return record._with(key, value)
+        return self._completed(record, key, value)
 
     async def deserialize_async(self, record: ConsumerRecord) -> ConsumerRecord:
         """Like `deserialize`, for an event loop."""
@@ -47,6 +52,13 @@ class RecordDeserializer(RecordConversion):
                 value = await self._for_value.on_event_loop(value, record.topic, headers)
         except Exception as error:  # noqa: BLE001  # a user's function can raise anything
             _raise_for(error, record, part)
+        return self._completed(record, key, value)
+
+    def _completed(self, record: ConsumerRecord, key: Any, value: Any) -> ConsumerRecord:
+        if key is None and self._needs_key:
+            raise _bad_record(record, "key", "it is missing; to allow that, add `| None` to key_type")
+        if value is None and self._needs_value:
+            raise _bad_record(record, "value", "it is a tombstone; to allow that, add `| None` to value_type")
         return record._with(key, value)
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any, Literal
+from typing import Any
 
-from ..arguments import invalid
+from ...proto.errors import KafkaConfigurationError
 from . import confluent
-from .conversion import Conversion, HeaderList, Part
+from .conversion import Conversion, Direction, HeaderList, Part
 
 
-def function_conversion(function: Any, part: Part, method_name: Literal["serialize", "deserialize"]) -> Conversion:
+def function_conversion(function: Any, part: Part, direction: Direction) -> Conversion:
     """Returns the conversion for an argument such as `value_serializer`.
 
     :raises KafkaConfigurationError: it is neither a function nor an object with that method
@@ -21,9 +21,9 @@ def function_conversion(function: Any, part: Part, method_name: Literal["seriali
     if callable(function):
         is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
         return _conversion(lambda content, _topic, _headers: function(content), is_async=is_async)
-    method = getattr(function, method_name, None)
+    method = getattr(function, direction, None)
     if not callable(method):
-        raise invalid(f"{part}_{method_name}r", function, f"a function, or an object with the method {method_name}")
+        raise KafkaConfigurationError(f"{part}_{direction}r: {function!r} is not valid; must be a function")
     is_async = inspect.iscoroutinefunction(method)
     if _takes_headers(method):
         return _conversion(lambda content, topic, headers: method(topic, headers, content), is_async=is_async)

@@ -1,13 +1,30 @@
-"""What the SDK needs from a schema registry."""
+"""What the SDK needs from a schema registry. `klamm.schemas.Registry` provides it."""
 
 from __future__ import annotations
 
-from typing import Final
+import os
+from collections.abc import Callable, Mapping
+from typing import Any, Final, Protocol, runtime_checkable
 
 from ...proto.errors import KafkaError, SchemaRegistryError, SchemaRegistryUnavailableError
+from .conversion import Conversion, Part
+from .models.model import Model
+
+SchemaSource = str | Mapping[str, Any] | os.PathLike[str]
 
 SCHEMA_NOT_FOUND: Final = 40403
 """The one error code of a registry that is the fault of a record: it names a schema that does not exist."""
+
+
+@runtime_checkable
+class SchemaRegistry(Protocol):
+    """A client calls these methods when it is created. They check their arguments, and send no request."""
+
+    def writer(self, model: Model, part: Part, schema: SchemaSource | None) -> Callable[[str], Callable[[Any], bytes]]:
+        """Returns a function that finds or registers the schema of a topic, and returns the encoder for it."""
+
+    def reader(self, model: Model, part: Part, schema: SchemaSource | None) -> Conversion:
+        """Returns a conversion that reads each record with the schema that it names."""
 
 
 def registry_error(message: str, status: int) -> KafkaError:

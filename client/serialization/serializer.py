@@ -67,7 +67,11 @@ class RecordSerializer(RecordConversion):
 def _as_bytes(content: Any, part: Part, conversion: Conversion | None) -> bytes:
     if isinstance(content, bytes | bytearray | memoryview):
         return bytes(content)
-    remedy = f"encode it, or set {part}_serializer" if conversion is None else f"{part}_serializer must return bytes"
+    remedy = (
+        f"encode it, or set {part}_serializer or {part}_type"
+        if conversion is None
+        else f"{part}_serializer must return bytes"
+    )
     raise ArgumentTypeError(f"the {part} must be bytes, but it is {type(content).__name__}; {remedy}")
 
 

@@ -9,11 +9,12 @@ from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, suppress
 from datetime import timedelta
 from types import TracebackType
-from typing import Any, Final, NoReturn, Self
+from typing import Any, Final, Generic, NoReturn, Self
 
 from ...proto import records_pb2 as pb
 from ...proto.delays import delay_seconds
 from ...proto.errors import BadRecordError, IllegalStateError, KafkaTimeoutError
+from ..consumer_record import K_co, V_co
 from ..network.waiter import Waiter
 from ..structs import ConsumerRecord
 from .runtime import ShareRuntime
@@ -26,7 +27,7 @@ _PAST_TENSE: Final = {pb.ACCEPT: "accepted", pb.RELEASE: "released", pb.REJECT: 
 _AroundWork = Callable[[ConsumerRecord], AbstractContextManager[object] | None]
 
 
-class Job:
+class Job(Generic[V_co, K_co]):
     """One record that a share group has delivered to this consumer. Its lock is renewed until it has an outcome.
 
     `with job:` accepts it at the end of the block, and releases it after an exception. The exception propagates unless
@@ -54,17 +55,17 @@ class Job:
         self._delivery = delivery
         self._outcome: pb.Outcome.ValueType | None = None
         self._around: AbstractContextManager[object] | None = None
-        self.record = _record(delivery.job.record)
+        self.record: ConsumerRecord[V_co, K_co] = _record(delivery.job.record)
         """The full record, with its topic, partition, offset and timestamp."""
 
     @property
-    def key(self) -> Any:
-        """The key, after `key_deserializer`."""
+    def key(self) -> K_co:
+        """The key, after `key_type` or `key_deserializer`."""
         return self.record.key
 
     @property
-    def value(self) -> Any:
-        """The value, after `value_deserializer`."""
+    def value(self) -> V_co:
+        """The value, after `value_type` or `value_deserializer`."""
         return self.record.value
 
     @property

@@ -15,6 +15,7 @@ from klamm import client
 from klamm.client import CommonArguments, ConsumerArguments, ProducerArguments, ShareConsumerArguments
 from klamm.client.config import CommonConfig, admin_config
 from klamm.client.consume.config import consumer_config
+from klamm.client.consumer_record import K, V
 from klamm.client.produce.config import producer_config
 from klamm.client.share.config import share_consumer_config
 
@@ -51,7 +52,8 @@ def test_constructors_declare_the_fields_of_their_config(
     assert others - {"api_version"} == names - {"serializer", "deserializer"}
     assert not declaration.__required_keys__
     for kind in (name, f"Async{name}"):
-        assert get_type_hints(getattr(client, kind).__init__)["arguments"] == Unpack[declaration]
+        unpacked = Unpack[declaration] if name == "Admin" else Unpack[declaration[V, K]]
+        assert get_type_hints(getattr(client, kind).__init__)["arguments"] == unpacked
 
 
 @pytest.mark.slow

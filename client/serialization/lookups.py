@@ -1,0 +1,43 @@
+"""Keeps what a client has looked up in a schema registry."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from ...transport.shielding import shielded
+
+_KEPT_MAX: Final = 10_000
+
+_Key = TypeVar("_Key")
+_Result = TypeVar("_Result")
+
+
+class Lookups(dict[_Key, _Result]):
+    """A dict that gets missing entries from a function, which may block. A failure is not kept."""
+
+    def __init__(self, look_up: Callable[[_Key], _Result]) -> None:
+        self._look_up = look_up
+        self._running: dict[_Key, asyncio.Future[_Result]] = {}
+
+    def __missing__(self, key: _Key) -> _Result:
+        result = self._look_up(key)
+        if len(self) >= _KEPT_MAX:
+            self.clear()
+        self[key] = result
+        return result
+
+    async def in_thread(self, key: _Key) -> _Result:
+        """Returns an entry without blocking the event loop.
+
+        Callers share one look-up, and continue in the order in which they came. It goes on if they are cancelled.
+        """
+        running = self._running.get(key)
+        if running is None and key in self:
+            return self[key]
+        loop = asyncio.get_running_loop()
+        if running is None or running.get_loop() is not loop:
+            running = self._running[key] = loop.run_in_executor(None, self.__getitem__, key)
+            running.add_done_callback(lambda _: self._running.pop(key, None))
+        return await shielded(running)

@@ -1,0 +1,126 @@
+"""What the SDK needs from the library of a type, and the check that a value survives being written."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, NewType, Union, get_args, get_origin
+
+from typing_extensions import is_typeddict
+
+from .comparison import first_change
+
+
+class Model(ABC):
+    """A user's type, with the functions that write and read it without a schema registry."""
+
+    encode: Callable[[Any], bytes]
+    decode: Callable[[bytes], Any]
+
+    def __init__(self, annotation: Any) -> None:
+        self.classes = classes_of(annotation)
+        """A value that is not None is an instance of one of these."""
+        self.allows_none = any(member in (NoneType, Any) for member in _members(annotation))
+        self.name = " | ".join(member.__name__ for member in self.classes)
+
+    def check_writable(self, *, with_json_schema: bool = False) -> None:  # noqa: B027  # most types have nothing to check
+        """Refuses a type whose values would not be read back as they were.
+
+        :param with_json_schema: also refuse one whose records would not match its own JSON Schema
+        :raises TypeError: names the field
+        """
+
+    def may_have_changed(self, data: bytes) -> bool:
+        """Returns False if the result of `encode` is known to have the whole value, and need not be read back."""
+        return True
+
+    def checked_encoder(self) -> Callable[[Any], bytes]:
+        """Returns an `encode` that reads back its first result, and each later one that may have changed."""
+        encode = self.encode
+        may_have_changed = self.may_have_changed
+        is_first = True
+
+        def checked_encode(value: Any) -> bytes:
+            nonlocal is_first
+            data = encode(value)
+            if is_first or may_have_changed(data):
+                check_unchanged(value, self.decode(data))
+                is_first = False
+            return data
+
+        return checked_encode
+
+
+class DataModel(Model):
+    """A type that can also be written as JSON or Avro, which all but Protobuf messages can."""
+
+    from_json: Callable[[bytes], Any]
+
+    def checked_json_encoder(self) -> Callable[[Any], bytes]:
+        """Like `checked_encoder`, for a record that must be JSON."""
+        return self.checked_encoder()
+
+    @abstractmethod
+    def json_schema(self) -> dict[str, Any]:
+        """Returns the JSON Schema that the library derives from the type."""
+
+    @abstractmethod
+    def to_python(self, value: Any) -> Any:
+        """Returns the value as dicts and lists, in which bytes, times, Decimals and UUIDs keep their classes."""
+
+    @abstractmethod
+    def from_python(self, content: Any) -> Any:
+        """Validates such dicts and lists, and returns the value."""
+
+
+def check_unchanged(sent: Any, read: Any) -> None:
+    """Compares a value with what a consumer would get.
+
+    :raises ValueError: they differ; the message names the field
+    """
+    if sent != read and (change := first_change(sent, read, type(sent).__name__)):
+        raise ValueError(change)
+
+
+def classes_of(annotation: Any) -> tuple[type, ...]:
+    """Returns the classes that the values of a type can have, apart from None.
+
+    :raises TypeError: it is not a type
+    """
+    return tuple(dict.fromkeys(_class_of(member) for member in _members(annotation) if member is not NoneType))
+
+
+def without_none(annotation: Any) -> Any:
+    """Returns `Order` for `Order | None`. None is a missing key or value, so it is no part of the schema."""
+    arguments = get_args(annotation)
+    if get_origin(annotation) in (Union, UnionType):
+        return Union[tuple(member for member in arguments if member is not NoneType)]  # noqa: UP007
+    return annotation
+
+
+def _members(annotation: Any) -> list[Any]:
+    origin = get_origin(annotation)
+    if origin in (Union, UnionType):
+        return [member for argument in get_args(annotation) for member in _members(argument)]
+    if origin is Annotated:
+        return _members(get_args(annotation)[0])
+    if origin is Literal:
+        return [type(value) for value in get_args(annotation)]
+    if isinstance(annotation, NewType):
+        return _members(annotation.__supertype__)
+    if hasattr(annotation, "__value__"):  # from a `type` statement
+        return _members(annotation.__value__)
+    return [annotation]
+
+
+def _class_of(member: Any) -> type:
+    if member is Any:
+        return object
+    origin = get_origin(member) or member
+    if not isinstance(origin, type):
+        raise TypeError("it is not a type; pass a class such as a pydantic model or a dataclass")
+    if is_typeddict(origin):
+        return dict
+    # In pydantic, `Page[Order]` is a subclass of `Page`, and `Page(...)` is not an instance of it.
+    return getattr(origin, "__pydantic_generic_metadata__", {}).get("origin") or origin

@@ -1,0 +1,61 @@
+"""pydantic's models, and any type that contains one."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pydantic
+
+from .model import DataModel, without_none
+from .pydantic_survey import Survey
+
+
+class PydanticModel(DataModel):
+    """Reading a value back costs more than writing it, so this is done only where the type leaves a doubt."""
+
+    def __init__(self, annotation: Any) -> None:
+        super().__init__(annotation)
+        if not hasattr(getattr(pydantic, "TypeAdapter", None), "rebuild"):
+            raise TypeError(f"it needs pydantic 2.10 or newer, and {pydantic.VERSION} is installed")
+        try:
+            self._adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(annotation)
+            self._adapter.rebuild()  # for a model with `defer_build` or forward references
+        except pydantic.PydanticUserError as error:
+            raise TypeError(str(error)) from error
+        self._type = without_none(annotation)
+        self._survey = Survey(self._adapter.core_schema, self.name)
+        self._serializer = self._adapter.serializer
+        self.encode = self._to_json
+        self.decode = self.from_json = self._adapter.validator.validate_json
+
+    def _to_json(self, value: Any) -> bytes:
+        return self._serializer.to_json(value, by_alias=True, round_trip=True, warnings="error")
+
+    def check_writable(self, *, with_json_schema: bool = False) -> None:
+        problems = self._survey.losses + (self._survey.schema_mismatches if with_json_schema else [])
+        if problems:
+            raise TypeError(problems[0])
+
+    def may_have_changed(self, data: bytes) -> bool:
+        survey = self._survey
+        for model in survey.classes:
+            if model.__subclasses__():  # an instance of one would be written without its own fields
+                return True
+        for marker in survey.infinity_markers:
+            if marker in data:
+                return True
+        return survey.is_doubtful
+
+    def json_schema(self) -> dict[str, Any]:
+        try:
+            # The schema for serialization would require computed fields, which `round_trip` leaves out.
+            return pydantic.TypeAdapter(self._type).json_schema(mode="validation")
+        except pydantic.PydanticUserError as error:
+            raise TypeError(str(error)) from error
+
+    def to_python(self, value: Any) -> Any:
+        return self._serializer.to_python(value, by_alias=True, round_trip=True, warnings="error")
+
+    def from_python(self, content: Any) -> Any:
+        # A strict model would refuse a string for an enum and a list for a tuple, which it accepts in JSON.
+        return self._adapter.validator.validate_python(content, strict=False)

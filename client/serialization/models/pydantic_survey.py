@@ -1,0 +1,141 @@
+"""Looks through the core schema of a pydantic type for the ways in which JSON can change its values.
+
+Anything that this module does not know counts as doubtful, and the values of a doubtful type are all read back. So a
+new feature of pydantic can cost time, but cannot hide a change.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from itertools import combinations
+from typing import Any, Final
+
+_Schema = Mapping[str, Any]
+
+_EXACT_KINDS: Final = {
+    *("none", "bool", "int", "float", "decimal", "str", "bytes", "uuid", "literal", "enum"),
+    *("date", "time", "datetime", "timedelta", "list", "tuple", "set", "frozenset", "dict"),
+    *("model", "model-fields", "model-field", "default", "nullable", "tagged-union", "definitions", "definition-ref"),
+}
+_DOUBTFUL_OPTIONS: Final = (
+    *("serialization", "serialization_exclude", "serialization_exclude_if"),
+    *("post_init", "custom_init", "on_error", "generic_origin"),
+)
+_INNER_SCHEMAS: Final = ("schema", "items_schema", "keys_schema", "values_schema", "lax_schema", "json_schema")
+
+
+class Survey:
+    """The findings for one type.
+
+    :raises TypeError: a union has members that no reader can tell apart
+    """
+
+    def __init__(self, schema: _Schema, name: str) -> None:
+        self.losses: list[str] = []
+        """Describes each field whose value is always lost."""
+        self.schema_mismatches: list[str] = []
+        """Describes each field that is written under another name than the JSON Schema has."""
+        self.is_doubtful = False
+        self.classes: list[type] = []
+        self.infinity_markers: set[bytes] = set()
+        """Infinity and NaN are written as null. JSON that contains none of these had neither."""
+        self._definitions = {definition["ref"]: definition for definition in schema.get("definitions", ())}
+        self._visited: set[str] = set()
+        self._visit(schema, name, {})
+
+    def _visit(self, schema: _Schema, path: str, config: _Schema, json_key: str = "") -> None:
+        """`json_key` is the text that comes directly before this value, if that is known."""
+        kind = schema["type"]
+        config = schema.get("config", config)
+        self.is_doubtful |= _is_doubtful(schema, config)
+        if function := schema.get("serialization", {}).get("function"):
+            if getattr(function, "__name__", "").startswith("_serialize_secret"):
+                self.losses.append(f"{path} is a secret, which is written as stars; use str, or a field_serializer")
+            return  # the function decides what is written
+        match kind:
+            case "float":
+                self.infinity_markers.add(f"{json_key}null".encode())
+            case "model":
+                self.classes.append(schema["cls"])
+            case "definition-ref" if schema["schema_ref"] not in self._visited:
+                self._visited.add(schema["schema_ref"])
+                self._visit(self._definitions[schema["schema_ref"]], path, config)
+            case "union":
+                self._check_union(schema, path)
+        for name, field in _fields(schema).items():
+            self._check_alias(name, field, f"{path}.{name}", config)
+            written_name = json.dumps(field.get("serialization_alias", name), ensure_ascii=False)
+            self._visit(field, f"{path}.{name}", config, f"{written_name}:")
+        for inner in _inner_schemas(schema):
+            self._visit(inner, path, config, json_key if kind in ("model-field", "default", "nullable") else "")
+
+    def _check_alias(self, name: str, field: _Schema, path: str, config: _Schema) -> None:
+        written_name = field.get("serialization_alias", name)
+        read_names = _alias_names(field.get("validation_alias", name)) if config.get("validate_by_alias", True) else []
+        if config.get("validate_by_name") or config.get("populate_by_name"):
+            read_names.append(name)
+        remedy = "use `alias`, or the same name as `serialization_alias` and `validation_alias`"
+        if written_name not in read_names:
+            self.losses.append(f"{path} is written as {written_name!r}, but not read by that name; {remedy}")
+        elif written_name != read_names[0]:
+            self.schema_mismatches.append(
+                f"{path} is written as {written_name!r}, but its JSON Schema has {read_names[0]!r}; {remedy}"
+            )
+
+    def _check_union(self, union: _Schema, path: str) -> None:
+        members = [self._definitions.get(member.get("schema_ref"), member) for member in _inner_schemas(union)]
+        models = [member for member in members if "cls" in member and "fields" in member.get("schema", ())]
+        for first, second in combinations(models, 2):
+            if _field_types(first) == _field_types(second):
+                names = f"{first['cls'].__name__} and {second['cls'].__name__}"
+                raise TypeError(
+                    f"in {path}, {names} have the same fields, so one would be read as the other; "
+                    f'give each a field such as `kind: Literal["{first["cls"].__name__.lower()}"]`'
+                )
+
+
+def _is_doubtful(schema: _Schema, config: _Schema) -> bool:
+    return (
+        schema["type"] not in _EXACT_KINDS
+        or any(schema.get(option) for option in _DOUBTFUL_OPTIONS)
+        or callable(schema.get("discriminator"))
+        or (schema["type"] == "enum" and schema.get("sub_type") not in ("str", "int"))
+        or any(type(value) not in (str, int, bool) for value in schema.get("expected", ()))
+        or schema.get("keys_schema", {"type": "str"})["type"] != "str"  # None would become "None"
+        or config.get("extra_fields_behavior") == "allow"
+        or any(option.startswith(("ser_", "val_", "str_")) for option in config)
+    )
+
+
+def _fields(schema: _Schema) -> Mapping[str, _Schema]:
+    if schema["type"] == "dataclass-args":
+        return {field["name"]: field for field in schema["fields"]}
+    return dict(schema["fields"]) if schema["type"] in ("model-fields", "typed-dict") else {}
+
+
+def _field_types(model: _Schema) -> dict[str, _Schema]:
+    types = {}
+    for name, field in _fields(model["schema"]).items():
+        schema = field["schema"]
+        types[field.get("serialization_alias", name)] = schema["schema"] if schema["type"] == "default" else schema
+    return types
+
+
+def _inner_schemas(schema: _Schema) -> list[_Schema]:
+    choices = schema.get("choices", [])
+    if isinstance(choices, dict):
+        return list(choices.values())
+    inner = [choice[0] if isinstance(choice, tuple) else choice for choice in choices]  # a tuple adds a label
+    for key in _INNER_SCHEMAS:
+        content = schema.get(key, [])
+        inner += content if isinstance(content, list) else [content]
+    return inner
+
+
+def _alias_names(alias: str | list[Any]) -> list[str]:
+    """Returns the plain names in an alias, which is a name, a path, or a list of paths."""
+    if isinstance(alias, str):
+        return [alias]
+    paths = alias if isinstance(alias[0], list) else [alias]
+    return [path[0] for path in paths if len(path) == 1]

@@ -1,0 +1,75 @@
+"""The conversions for `key_type` and `value_type`: the rules that hold with a schema registry and without one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from ...proto.errors import ArgumentTypeError, IllegalArgumentError
+from .conversion import Conversion, HeaderList, Part
+from .lookups import Lookups
+from .models.model import Model
+from .models.text_model import TextModel
+from .registry import SchemaRegistry, SchemaSource
+
+
+def typed_writing(model: Model, part: Part, registry: SchemaRegistry | None, schema: SchemaSource | None) -> Conversion:
+    """Returns the conversion of a producer.
+
+    :raises TypeError: the type cannot be written without a loss
+    """
+    model.check_writable()
+    if registry is None or (isinstance(model, TextModel) and schema is None):
+        return Conversion(_Writer(model, part, lambda _topic: model.checked_encoder()).write)
+    writer = _Writer(model, part, registry.writer(model, part, schema))
+    return Conversion(writer.write, writer.write_async)
+
+
+def typed_reading(model: Model, part: Part, registry: SchemaRegistry | None, schema: SchemaSource | None) -> Conversion:
+    """Returns the conversion of a consumer."""
+    if registry is not None and (model.classes != (bytes,) or schema is not None):
+        return replace(registry.reader(model, part, schema), allows_none=model.allows_none)
+    decode = model.decode
+
+    def read(content: bytes, _topic: str, _headers: HeaderList) -> Any:
+        try:
+            return decode(content)
+        except Exception as error:
+            if content.startswith(b"\0"):
+                raise ValueError("it seems to name a schema; give the consumer a `registry`") from error
+            raise
+
+    return Conversion(read, allows_none=model.allows_none)
+
+
+class _Writer:
+    def __init__(self, model: Model, part: Part, encoder_for_topic: Callable[[str], Callable[[Any], bytes]]) -> None:
+        self._model = model
+        self._part = part
+        self._encoders = Lookups(encoder_for_topic)
+
+    def write(self, content: Any, topic: str, headers: HeaderList) -> bytes | None:
+        model = self._model
+        if headers:
+            # A record that is passed on may name its old schema in a header, which readers would prefer to the new id.
+            headers[:] = [header for header in headers if header[0] != f"__{self._part}_schema_id"]
+        if content is None and model.allows_none:
+            return None
+        if not isinstance(content, model.classes):
+            raise self._wrong_class(content)
+        encode = self._encoders[topic]
+        try:
+            return encode(content)
+        except Exception as error:  # each library has its own errors, and a user's validator can raise anything
+            raise IllegalArgumentError(f"the {self._part} cannot be written as {model.name}: {error}") from error
+
+    async def write_async(self, content: Any, topic: str, headers: HeaderList) -> bytes | None:
+        await self._encoders.in_thread(topic)  # a tombstone waits too, or it would overtake the records before it
+        return self.write(content, topic, headers)
+
+    def _wrong_class(self, content: Any) -> ArgumentTypeError:
+        name = self._model.name
+        if content is None:
+            return ArgumentTypeError(f"the {self._part} is missing; to allow that, use {self._part}_type={name} | None")
+        return ArgumentTypeError(f"the {self._part} must be {name}, but it is {type(content).__name__}")

@@ -1,0 +1,278 @@
+"""`value_type` and `key_type` without a registry: a value comes back equal, or is refused."""
+
+import json
+import math
+import sys
+from dataclasses import dataclass, make_dataclass
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Annotated, Any, Generic, Literal, NewType, TypeVar
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import msgspec
+import pydantic
+import pytest
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.timestamp_pb2 import Timestamp
+from harness.serialization import raw_record, read, read_async, write
+from klamm.client import AsyncConsumer, AsyncProducer, BadRecordError, ConsumerRecord, Job, KafkaConfigurationError
+from klamm.client.errors import ArgumentTypeError, IllegalArgumentError
+from klamm.client.produce.config import producer_config
+from pydantic import BaseModel, Field, SecretStr, create_model
+from typing_extensions import TypeAliasType
+
+NOON = datetime(2026, 1, 31, 12, 0, 0, 123456, UTC)
+T = TypeVar("T")
+
+
+class Color(Enum):
+    RED = "red"
+
+
+class Paid(BaseModel):
+    cents: int
+
+
+class Refund(BaseModel):
+    cents: int
+
+
+class PaidByCard(Paid):
+    card: str
+
+
+class Opened(BaseModel):
+    kind: Literal["opened"] = "opened"
+
+
+class Closed(BaseModel):
+    kind: Literal["closed"] = "closed"
+
+
+class Page(BaseModel, Generic[T]):
+    entries: list[T]
+
+
+class Folder(BaseModel, defer_build=True):
+    folders: list["Folder"]
+
+
+@dataclass
+class Line:
+    count: int
+
+
+def model_with(annotation: Any, **config: Any) -> Any:
+    return create_model("Event", __config__=config, field=(annotation, ...))
+
+
+def dataclass_with(annotation: Any) -> Any:
+    return make_dataclass("Event", [("field", annotation)])
+
+
+def struct_with(annotation: Any) -> Any:
+    return msgspec.defstruct("Event", [("field", annotation)])
+
+
+def trip(value: Any, annotation: Any) -> Any:
+    return read(write(value, value_type=annotation), value_type=annotation).value
+
+
+each_library = pytest.mark.parametrize("make_type", [model_with, dataclass_with, struct_with])
+
+
+@each_library
+@pytest.mark.parametrize(
+    "content",
+    [Decimal("1.10"), NOON, NOON.replace(tzinfo=None), timedelta(1, 2, 3), UUID(int=1), Color.RED, 2**70, 0.1, Line(1)],
+)
+def test_fields_come_back_equal(make_type: Any, content: Any) -> None:
+    event = make_type(type(content))
+    assert trip(event(field=content), event) == event(field=content)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Opened | Closed, Closed()),
+        (Annotated[Opened | Closed, Field(discriminator="kind")] | None, Closed()),
+        (TypeAliasType("Change", Opened | Closed), Closed()),
+        (Paid | PaidByCard, PaidByCard(cents=1, card="visa")),
+        (list[Paid], [Paid(cents=1)]),
+        (Page[Paid], Page(entries=[Paid(cents=1)])),
+        (Folder, Folder(folders=[{"folders": []}])),
+        (mixed := dataclass_with(Paid), mixed(Paid(cents=1))),
+        (dict[str, Any], {"cents": [1]}),
+        (Duration, Duration(seconds=3)),
+        (Duration | None, Duration()),
+        (Line | None, None),
+    ],
+)
+def test_other_types_come_back_equal(annotation: Any, value: Any) -> None:
+    assert trip(value, annotation) == value
+
+
+@pytest.mark.parametrize(
+    ("annotation", "key", "written"),
+    [
+        (str, "änn", "änn".encode()),
+        (NewType("Customer", str), "ann", b"ann"),
+        (int | None, 7, b"7"),
+        (UUID, UUID(int=0), b"00000000-0000-0000-0000-000000000000"),
+        (bytes, b"\xff", b"\xff"),
+        (Line, Line(1), b'{"count":1}'),
+    ],
+)
+def test_keys_are_written_as_other_clients_write_them(annotation: Any, key: Any, written: bytes) -> None:
+    record = write(b"", key, key_type=annotation)
+    assert record.key == written
+    assert read(record, key_type=annotation).key == key
+
+
+def test_aliases_are_written_and_computed_fields_and_private_attributes_are_not() -> None:
+    class Price(BaseModel, extra="forbid"):
+        net_cents: int = Field(alias="netCents")
+        _is_shown: bool = False
+
+        @pydantic.computed_field
+        def gross_cents(self) -> int:
+            return 2 * self.net_cents
+
+    price = Price(netCents=1)
+    price._is_shown = True
+    assert json.loads(write(price, value_type=Price).value) == {"netCents": 1}
+
+
+@each_library
+def test_a_reader_ignores_unknown_fields_and_checks_the_others(make_type: Any) -> None:
+    assert read(raw_record(b'{"field": 1, "new": 2}'), value_type=make_type(int)).value.field == 1
+    for content in (b'{"field": "tea"}', b'{"field": 1.5}', b"{}", b"null", b""):
+        with pytest.raises(BadRecordError):
+            read(raw_record(content), value_type=make_type(int))
+
+
+@pytest.mark.parametrize("argument", ["key_type", "value_type"])
+def test_a_missing_part_needs_none_in_its_type(argument: str) -> None:
+    with pytest.raises(ArgumentTypeError, match=argument):
+        write(None, **{argument: Paid})
+    for reader in (read, read_async):
+        with pytest.raises(BadRecordError, match=argument):
+            reader(raw_record(None), **{argument: Paid})
+        assert reader(raw_record(None), **{argument: Paid | None}) == raw_record(None)
+
+
+@pytest.mark.parametrize(("annotation", "value"), [(Paid, Refund(cents=1)), (Line, {}), (Duration, Timestamp())])
+def test_a_value_of_another_class_is_refused(annotation: Any, value: Any) -> None:
+    with pytest.raises(ArgumentTypeError):
+        write(value, value_type=annotation)
+
+
+@pytest.mark.parametrize(
+    "annotation",
+    [
+        Paid | Refund,
+        list[Paid | Refund | None],
+        Annotated[int, Field(serialization_alias="other")],
+        Annotated[int, Field(validation_alias="other")],
+        Annotated[int, Field(validation_alias=pydantic.AliasPath("field", 0))],
+        SecretStr,
+        pydantic.Secret[int],
+        dict[str, model_with(pydantic.SecretBytes | None)],
+        dataclass_with(SecretStr),
+    ],
+)
+def test_a_field_that_always_changes_is_refused_when_the_producer_is_made(annotation: Any) -> None:
+    with pytest.raises(KafkaConfigurationError, match=r"Event\.field"):
+        AsyncProducer(value_type=model_with(annotation))
+
+
+def test_a_secret_can_be_read_and_can_be_revealed_on_purpose() -> None:
+    class Login(BaseModel):
+        field: SecretStr | None = None
+
+        @pydantic.field_serializer("field")
+        def reveal(self, secret: SecretStr) -> str:
+            return secret.get_secret_value()
+
+    record = write(Login(field="tea"), value_type=Login)
+    assert read(record, value_type=model_with(SecretStr)).value.field == SecretStr("tea")
+
+
+@pytest.mark.parametrize(
+    ("event", "harmless", "changed"),
+    [
+        (model_with(float | None), None, math.inf),
+        (model_with(list[float | None]), [1.0], [math.nan]),
+        (model_with(Paid), Paid(cents=1), PaidByCard(cents=1, card="visa")),
+        (model_with(Any), "text", NOON),
+        (model_with(dict), {"a": 1}, {1: 1}),
+        (model_with(list), [1], [(1, 2)]),
+        (model_with(dict[str | None, int]), {"a": 1}, {None: 1}),
+        (model_with(str | UUID), "text", str(UUID(int=1))),
+        (model_with(Annotated[int, pydantic.AfterValidator(lambda euros: euros * 100)]), 0, 1),
+        (model_with(Annotated[float, pydantic.PlainSerializer(lambda price: round(price))]), 1.0, 1.5),
+        (model_with(bytes, ser_json_bytes="base64"), b"", b"tea"),
+        (create_model("Event", field=(int, Field(0, exclude=True))), 0, 1),
+        (dataclass_with(int), 1, "one"),
+        (dataclass_with(str), "text", NOON),
+        (dataclass_with(float | None), 1.0, math.inf),
+        (struct_with(float), 1, 2**53 + 1),
+        (struct_with(Any), [1], {1}),
+    ],
+)
+def test_a_value_that_would_change_is_refused_even_after_good_ones(event: Any, harmless: Any, changed: Any) -> None:
+    serializer = producer_config({"value_type": event}).serializer
+    serializer.serialize("orders", None, event(field=harmless), None)
+    with pytest.raises(IllegalArgumentError, match="field"):
+        serializer.serialize("orders", None, event(field=changed), None)
+
+
+@each_library
+def test_a_time_in_the_repeated_hour_of_autumn_is_not_taken_for_a_change(make_type: Any) -> None:
+    moment = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Vienna"))
+    event = make_type(datetime)
+    assert trip(event(field=moment), event).field.timestamp() == moment.timestamp()
+
+
+def test_nan_is_sent_if_the_model_can_keep_it() -> None:
+    event = model_with(float, ser_json_inf_nan="strings")
+    assert math.isnan(trip(event(field=math.nan), event).field)
+
+
+def test_a_record_that_is_passed_on_loses_the_id_of_its_old_schema() -> None:
+    headers = [("__value_schema_id", b"old"), ("__key_schema_id", b"kept")]
+    assert write(Line(1), headers=headers, value_type=Line).headers == headers[1:]
+
+
+@pytest.mark.parametrize("client", [AsyncProducer, AsyncConsumer])
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        ({"value_type": "Paid"}, "not a type"),
+        ({"value_type": Paid | Refund}, "same fields"),
+        ({"value_type": Line | dataclass_with(int)}, "more than one dataclass"),
+        ({"value_type": dataclass_with(Exception)}, "Exception"),
+        ({"value_type": model_with("Missing")}, "Missing"),
+        ({"value_type": Duration | Timestamp}, "registry"),
+        ({"value_type": Duration | Paid}, "mix"),
+        ({"value_type": Paid, "value_schema": "latest"}, "registry"),
+        ({"value_type": Paid, "registry": "http://localhost:8081"}, "Registry"),
+    ],
+)
+def test_arguments_that_cannot_work_are_refused(client: Any, arguments: dict[str, Any], reason: str) -> None:
+    with pytest.raises(KafkaConfigurationError, match=reason):
+        client(**arguments)
+
+
+def test_a_missing_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "msgspec", None)
+    with pytest.raises(KafkaConfigurationError, match=r"msgspec.*klamm\[typed\]"):
+        AsyncConsumer(value_type=Line)
+
+
+@pytest.mark.parametrize("generic", [ConsumerRecord, Job, AsyncConsumer, AsyncProducer])
+def test_annotations_can_be_evaluated(generic: Any) -> None:
+    assert generic[Paid].__args__[0] is Paid
+    assert generic[Paid, str].__args__ == (Paid, str)
