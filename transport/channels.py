@@ -24,6 +24,7 @@ from ..proto.identifiers import GRPC_MESSAGE_BYTES_MAX, RECORD_BATCH_BYTES_MAX
 from .login_metadata import METADATA_BYTES_MAX
 from .node_identity import NodeRole
 from .node_network import SETUP_TIMEOUT_MS, TCP, NodeNetwork
+from .renewed_channel import RenewedChannel, can_move
 from .tls.certificates import Certificates, TlsStores
 
 if TYPE_CHECKING:
@@ -46,6 +47,8 @@ _CHANNEL: Final[Options] = (
     ("grpc.max_send_message_length", GRPC_MESSAGE_BYTES_MAX),
     ("grpc.max_receive_message_length", _RESPONSE_BYTES_MAX),
     ("grpc.enable_http_proxy", 0),
+    # A restarted pod has a new address. By default, gRPC tries the old one for 30 seconds.
+    ("grpc.dns_min_time_between_resolutions_ms", 500),
 )
 
 # A server that comes back must be found within tens of ms, not after gRPC's default of 1 to 120 seconds.
@@ -53,23 +56,29 @@ _FAST_RECONNECT: Final[Options] = (("grpc.initial_reconnect_backoff_ms", 50), ("
 
 # A connection may die silently, for example when a firewall forgets it. TCP alone would notice after a quarter of an
 # hour.
-_KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", 10_000),)
-_PINGS_UNLIMITED: Final[Options] = (("grpc.http2.max_pings_without_data", 0),)
+_PINGS: Final[Options] = (
+    ("grpc.http2.max_pings_without_data", 0),  # no limit
+    # A ping waits behind all data that is under way, and its timeout ends the connection even while that data arrives.
+    # gRPC sizes its window with pings in the middle of each transfer, which would time out on a slow link. With a fixed
+    # window, it pings only after silence, and the window limits what a ping can wait behind. The price is that a
+    # connection carries about one window per round trip.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", 1024 * 1024),
+    ("grpc.http2.max_frame_size", 128 * 1024),  # frames would stay at 16 KiB, which costs more processor time
+)
+_KEEPALIVE: Final[Options] = (("grpc.keepalive_time_ms", 10_000), *_PINGS)
 
 CLIENT_OPTIONS: Final[Options] = (
     *_CHANNEL,
     *_FAST_RECONNECT,
     *_KEEPALIVE,
-    *_PINGS_UNLIMITED,
     ("grpc.enable_retries", 0),  # the SDK retries, with sequence numbers; gRPC must not do so behind its back
     ("grpc.service_config_disable_resolution", 1),
 )
-_CONTROLLER_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE)
-_PEER_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE, *_PINGS_UNLIMITED)
+_PEER_OPTIONS: Final[Options] = (*_CHANNEL, *_FAST_RECONNECT, *_KEEPALIVE)
 _REPLICA_OPTIONS: Final[Options] = (
     *_CHANNEL,
     *_KEEPALIVE,
-    *_PINGS_UNLIMITED,
     # Each stream has its own connection, and the fetcher decides when to try again.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 2_000),
@@ -79,7 +88,7 @@ _RAFT_OPTIONS: Final[Options] = (
     *_CHANNEL,
     # Without pings, gRPC would retry a connection through a network that swallows packets less and less often.
     ("grpc.keepalive_time_ms", 5_000),
-    *_PINGS_UNLIMITED,
+    *_PINGS,
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.max_reconnect_backoff_ms", 1_000),
@@ -100,6 +109,9 @@ _SERVER: Final[Options] = (
     # Peers ping every few seconds to notice a dead connection. Only a flood of pings ends the connection.
     ("grpc.http2.min_ping_interval_without_data_ms", 1_000),
     ("grpc.http2.max_ping_strikes", 100),
+    # Servers ping too: a caller that was suspended or cut off must not keep its streams forever.
+    *_KEEPALIVE,
+    ("grpc.keepalive_permit_without_calls", 1),
 )
 _NODE_STREAMS_MAX: Final = 1_000
 """Calls under way on one connection between nodes; more wait at the caller. Only a few of them last long."""
@@ -109,13 +121,6 @@ _CLIENT_STREAMS_MAX: Final = 10_000
 """The same for one connection of clients. All clients of a process share theirs, and each has a few calls that last."""
 CLIENT_CALLS_MAX: Final = 40_000
 """The same for a server for clients. Each call takes about 30 KiB."""
-_BROKER_SERVER: Final[Options] = (
-    *_SERVER,
-    # The broker pings too: a follower that was stopped or cut off must not keep its stream forever.
-    *_KEEPALIVE,
-    ("grpc.keepalive_permit_without_calls", 1),
-    *_PINGS_UNLIMITED,
-)
 
 
 def _timeouts(setup_timeout_ms: int) -> Options:
@@ -123,6 +128,8 @@ def _timeouts(setup_timeout_ms: int) -> Options:
     return (
         ("grpc.min_reconnect_backoff_ms", setup_timeout_ms),  # despite its name, the time of one attempt to connect
         ("grpc.keepalive_timeout_ms", setup_timeout_ms),  # also TCP's user timeout
+        # The kernel of a suspended peer still acknowledges a ping. gRPC then waits for this long, by default a minute.
+        ("grpc.http2.ping_timeout_ms", setup_timeout_ms),
         # gRPC's default is two minutes, in which each silent connection takes a file descriptor.
         ("grpc.server_handshake_timeout_ms", 2 * setup_timeout_ms),
     )
@@ -139,12 +146,12 @@ def client_channel(
 
 
 def controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.aio.Channel:
-    return _to_node(address, network, NodeRole.CONTROLLER, _CONTROLLER_OPTIONS)
+    return _to_node(address, network, NodeRole.CONTROLLER, _PEER_OPTIONS)
 
 
 def blocking_controller_channel(address: str, network: NodeNetwork = TCP) -> grpc.Channel:
     """Reads no file, and keeps the certificates that it was opened with."""
-    options = (*_CONTROLLER_OPTIONS, *_timeouts(network.setup_timeout_ms), ("grpc.use_local_subchannel_pool", 1))
+    options = (*_PEER_OPTIONS, *_timeouts(network.setup_timeout_ms), ("grpc.use_local_subchannel_pool", 1))
     protection = network.protections.get(NodeRole.CONTROLLER)
     certificates = network.certificates if protection is None else protection.certificates
     if certificates is None:
@@ -181,15 +188,16 @@ def _to_node(address: str, network: NodeNetwork, called: NodeRole, options: Opti
 def _open(
     target: str, options: Options, certificates: Certificates | None, protection: NodeProtection | None = None
 ) -> grpc.aio.Channel:
-    if certificates is None:
-        return grpc.aio.insecure_channel(target, options=options)
-    from .renewed_channel import RenewedChannel
-    from .tls.grpc_credentials import channel_credentials
+    def open_channel(stores: TlsStores | None) -> grpc.aio.Channel:
+        if stores is None:
+            return grpc.aio.insecure_channel(target, options=options)
+        from .tls.grpc_credentials import channel_credentials
 
-    def open_channel(stores: TlsStores) -> grpc.aio.Channel:
         stores, token, name = (stores, None, None) if protection is None else protection.caller_side(target, stores)
         return grpc.aio.secure_channel(target, channel_credentials(stores, token), options=_expecting(name, options))
 
+    if certificates is None and not can_move(target):
+        return open_channel(None)
     return RenewedChannel(target, certificates, open_channel, None if protection is None else protection.servers)
 
 
@@ -210,7 +218,7 @@ def broker_server(
     limits = (("grpc.max_concurrent_streams", _CLIENT_STREAMS_MAX), ("grpc.max_metadata_size", METADATA_BYTES_MAX))
     return grpc.aio.server(
         interceptors=interceptors,
-        options=(*_BROKER_SERVER, *_timeouts(setup_timeout_ms), *limits, *_limit(connections_max)),
+        options=(*_SERVER, *_timeouts(setup_timeout_ms), *limits, *_limit(connections_max)),
         maximum_concurrent_rpcs=CLIENT_CALLS_MAX,
     )
 
@@ -222,7 +230,7 @@ def _limit(connections_max: int | None) -> Options:
 
 def node_server(network: NodeNetwork = TCP, *, connections_max: int | None = None) -> grpc.aio.Server:
     """Returns a broker's server for other brokers."""
-    return _node_server(network, NodeRole.BROKER, (*_BROKER_SERVER, *_limit(connections_max)))
+    return _node_server(network, NodeRole.BROKER, (*_SERVER, *_limit(connections_max)))
 
 
 def controller_server(network: NodeNetwork = TCP, *, connections_max: int | None = None) -> grpc.aio.Server:

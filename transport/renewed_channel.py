@@ -1,8 +1,11 @@
-"""A gRPC channel that uses new certificates without being opened again by those who hold it.
+"""A gRPC channel that uses new certificates and addresses without being opened again by those who hold it.
 
 gRPC's own channels keep the certificate with which they were opened, and fail to reconnect once it has expired. Here,
 calls that begin after the certificates have changed go through a new connection. Calls that are under way, such as
 streams that last for months, stay on theirs until they end.
+
+While a container restarts, its name does not exist. gRPC then looks it up less and less often, in the end every two
+minutes, and has no option for that. So a channel to a name is replaced when it has been failing for half a second.
 
 If the two sides refuse each other's certificates, the log says so: callers only see that nobody can be reached.
 """
@@ -10,6 +13,7 @@ If the two sides refuse each other's certificates, the log says so: callers only
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import logging
 from collections.abc import Callable, Coroutine
 from types import TracebackType
@@ -26,12 +30,23 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _LOG_INTERVAL_S: Final = 60.0
+_FAILING_SECONDS_MAX: Final = 0.5
 _SIGNS: Final = ("handshake", "verification", "socket closed")
 """In gRPC's words for a connection that failed because of certificates. A server that refuses one just closes."""
 _GIVEN_UP: Final = "endpoint closing"
 """gRPC's words for a handshake that it has ended itself, as happens when the server stops during it."""
 
-Open = Callable[[TlsStores], grpc.aio.Channel]
+Open = Callable[[TlsStores | None], grpc.aio.Channel]
+
+
+def can_move(target: str) -> bool:
+    """Returns whether a gRPC target has a host name, whose address may change."""
+    host = target.rpartition(":")[0].strip("[]")
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return host not in ("localhost", "unix")
+    return False
 
 
 def is_about_certificates(reason: str) -> bool:
@@ -43,40 +58,63 @@ def is_about_certificates(reason: str) -> bool:
 class _Connection:
     """A channel with the certificates of one time."""
 
-    def __init__(self, stores: TlsStores, server: ServerIdentity | None, channel: grpc.aio.Channel) -> None:
+    def __init__(self, stores: TlsStores | None, server: ServerIdentity | None, channel: grpc.aio.Channel) -> None:
         self.stores = stores
         self.server = server
         self.channel = channel
         self.calls = 0
         self.is_old = False
+        self.failing_since_s: float | None = None  # when the first call failed for lack of a connection
+
+    def keeps_failing(self) -> bool:
+        """Returns whether it has been unable to connect for a while. A first attempt may take as long as it needs."""
+        if self.failing_since_s is None:
+            return False
+        if self.channel.get_state() is not grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+            self.failing_since_s = None
+            return False
+        return asyncio.get_running_loop().time() - self.failing_since_s >= _FAILING_SECONDS_MAX
 
 
 class RenewedChannel(grpc.aio.Channel):
     """Lives on one event loop."""
 
     def __init__(
-        self, target: str, certificates: Certificates, open_channel: Open, servers: ServerIdentities | None = None
+        self,
+        target: str,
+        certificates: Certificates | None,
+        open_channel: Open,
+        servers: ServerIdentities | None = None,
     ) -> None:
         """With `servers`, it also opens a new connection when the server has another certificate."""
         self._servers = servers
         self._target = target
+        self._can_move = can_move(target)
         self._next_log_s = 0.0
         self._certificates = certificates
         self._open = open_channel
         self._old: set[_Connection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_closed = False
-        stores = certificates.current
+        stores = self._stores()
         self._newest = _Connection(stores, self._server(), open_channel(stores))
+
+    def _stores(self) -> TlsStores | None:
+        return None if self._certificates is None else self._certificates.current
 
     def _server(self) -> ServerIdentity | None:
         return None if self._servers is None else self._servers.of(self._target)
 
     def newest(self) -> _Connection:
         """The connection for a call that begins now."""
-        stores, server = self._certificates.current, self._server()
         before = self._newest
-        if (stores is not before.stores or server != before.server) and not self._is_closed:
+        if self._is_closed:
+            return before
+        stores = self._stores()
+        server = self._server()
+        has_old_certificates = stores is not before.stores or server != before.server
+        may_have_old_address = self._can_move and before.keeps_failing()
+        if has_old_certificates or may_have_old_address:
             self._newest = _Connection(stores, server, self._open(stores))
             before.is_old = True
             self._old.add(before)
@@ -94,6 +132,10 @@ class RenewedChannel(grpc.aio.Channel):
         if self._is_closed or connection.is_old:
             return
         if connection.channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+            if connection.failing_since_s is None:
+                connection.failing_since_s = asyncio.get_running_loop().time()
+            if self._certificates is None:
+                return
             if self._servers is not None:
                 self._servers.doubt(self._target)
                 if connection.server is None or connection.server.name is None:  # no authority is to blame

@@ -447,6 +447,7 @@ def _grpc(world: ClusterWorld) -> Iterator[None]:
     with (
         patch.object(grpc.aio, "insecure_channel", channel),
         patch.object(grpc.aio, "server", server),
+        patch("klamm.transport.channels.can_move", lambda _: False),  # simulated hosts are not looked up
         patch("klamm.broker.bucket.bucket.open_store", lambda *_: world.bucket),
         patch("klamm.cluster.process.held_port.socket", SocketModule(world.network)),
         patch.object(ConnectionWatch, "run", lambda *_: asyncio.Event().wait()),  # it looks at the real process
