@@ -93,7 +93,7 @@ if TYPE_CHECKING:
     from .arguments import CommonArguments, ConsumerArguments, ProducerArguments, ShareConsumerArguments
     from .async_consumer import AsyncConsumer
     from .consumer import Consumer
-    from .produce.delivery_future import DeliveryFuture
+    from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture
     from .producer import AsyncProducer, Producer
     from .share.job import Job, Receipt
     from .share_consumer import AsyncShareConsumer, ShareConsumer
@@ -118,7 +118,7 @@ _LAZY = {
     ".arguments": "CommonArguments ConsumerArguments ProducerArguments ShareConsumerArguments",
     ".async_consumer": "AsyncConsumer",
     ".consumer": "Consumer",
-    ".produce.delivery_future": "DeliveryFuture",
+    ".produce.delivery_future": "AsyncDeliveryFuture DeliveryFuture",
     ".producer": "AsyncProducer Producer",
     ".share.job": "Job Receipt",
     ".share_consumer": "AsyncShareConsumer ShareConsumer",
@@ -147,6 +147,7 @@ __all__ = [
     "Assignor",
     "AsyncAdmin",
     "AsyncConsumer",
+    "AsyncDeliveryFuture",
     "AsyncProducer",
     "AsyncShareConsumer",
     "BadRecordError",

@@ -97,6 +97,8 @@ class ProducerArguments(_RecordClientArguments[V, K], total=False):
     """How often a batch is sent again, within `delivery_timeout_ms`."""
     batch_size: Annotated[int, _integer(16_384, most=REQUEST_SIZE_MAX)]
     """A batch with this many bytes is sent without waiting for `linger_ms`."""
+    max_batch_size: Annotated[int | None, _optional(_integer(16_384, most=REQUEST_SIZE_MAX))]
+    """aiokafka's name for `batch_size`."""
     linger_ms: Annotated[int, _integer(0)]
     """How long a batch waits for more records."""
     buffer_memory: Annotated[int, _integer(33_554_432, least=1)]

@@ -18,7 +18,7 @@ from .consumer_record import K, V
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .produce.config import producer_config
-from .produce.delivery_future import DeliveryFuture
+from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture
 from .produce.flush import Flush
 from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.producer_core import ProducerCore
@@ -116,7 +116,7 @@ class Producer(TransactionMethods, Generic[V, K]):
             if not knows_inbox(core.cluster, topic):
                 core.check_accepts()
                 self._thread.run(find_inbox(core.cluster, topic, self._config.max_block_ms))
-        future = core.try_send(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
+        future: DeliveryFuture | None = core.try_send(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
         if future is not None:
             return future
         return self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
@@ -133,6 +133,7 @@ class Producer(TransactionMethods, Generic[V, K]):
         """Sends a record as it is, whatever serializers or types the producer has."""
         core = self._core
         deadline = time.monotonic() + self._config.max_block_ms / 1000
+        future: AsyncDeliveryFuture
         while (future := core.try_send(topic, value, key, headers, partition, timestamp_ms)) is None:
             self._thread.check()
             if self._closed:
@@ -254,7 +255,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
     async def start(self) -> None:
         """Starts the producer on the running event loop."""
         if self._core is None:
-            self._core = await _make_core(self._config)
+            self._core = ProducerCore(self._config, is_async=True)
             self._transactions = Transactions(self._core.transactions)
 
     async def send(
@@ -267,7 +268,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         timestamp_ms: int | None = None,
         delay: float | timedelta | None = None,
         at: datetime | None = None,
-    ) -> DeliveryFuture:
+    ) -> AsyncDeliveryFuture:
         """Sends a record and returns a future, which can be awaited. Raises the same errors as `Producer.send`."""
         core = self._started()
         if self._serializer.is_async:
@@ -288,7 +289,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         headers: Headers | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
-    ) -> DeliveryFuture:
+    ) -> AsyncDeliveryFuture:
         """Sends a record as it is, whatever serializers or types the producer has."""
         core = self._started()
         deadline_ms = core.cluster.clock.monotonic_ms() + self._config.max_block_ms

@@ -46,6 +46,9 @@ class RecordMetadata(NamedTuple):
     serialized_key_size: int
     serialized_value_size: int
     serialized_header_size: int
+    """The bytes of all names and values of its headers, or -1 if it has none."""
+    timestamp_type: int = 0
+    """0 if the producer has set the timestamp, and 1 if the broker has."""
 
 
 class OffsetAndTimestamp(NamedTuple):

@@ -36,7 +36,7 @@ from .async_consumer import AsyncConsumer as PlainAsyncConsumer
 from .consume.consumer_core import Polled
 from .consumer import Consumer as PlainConsumer
 from .consumer_record import K, V
-from .produce.delivery_future import DeliveryFuture, observe
+from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture, observe
 from .producer import AsyncProducer as PlainAsyncProducer
 from .producer import Producer as PlainProducer
 from .share_consumer import AsyncShareConsumer as PlainAsyncShareConsumer
@@ -152,7 +152,7 @@ class AsyncProducer(PlainAsyncProducer[V, K]):
         timestamp_ms: int | None = None,
         delay: float | timedelta | None = None,
         at: datetime | None = None,
-    ) -> DeliveryFuture:
+    ) -> AsyncDeliveryFuture:
         """Sends like the plain producer, and adds the header `traceparent` if traces are set up."""
         span, headers = _begin_send(self, topic, headers)
         try:

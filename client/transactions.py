@@ -360,6 +360,14 @@ def _reads_of(consumer: ConsumerBase) -> TransactionalReads:
     return consumer.transactional_reads()
 
 
+def _one_group(group_metadata: ConsumerGroupMetadata | str | None, group_id: str | None) -> ConsumerGroupMetadata | str:
+    if group_id is None and group_metadata is not None:
+        return group_metadata
+    if group_metadata is None and group_id is not None:
+        return group_id
+    raise IllegalArgumentError("send_offsets_to_transaction: pass either group_metadata or group_id")
+
+
 class TransactionMethods:
     """The methods of `Producer` for transactions. Those with kafka-python's names do the same as there.
 
@@ -413,11 +421,20 @@ class TransactionMethods:
         """Begins a transaction. Without one, `send` raises an IllegalStateError."""
         self._thread.run(self._transactions.begin())
 
-    def send_offsets_to_transaction(self, offsets: GivenOffsets, group_metadata: ConsumerGroupMetadata | str) -> None:
+    def send_offsets_to_transaction(
+        self,
+        offsets: GivenOffsets,
+        group_metadata: ConsumerGroupMetadata | str | None = None,
+        *,
+        group_id: str | None = None,
+    ) -> None:
         """Commits the offsets of a consumer, if the transaction is committed. `group_metadata` is that of
         `consumer.group_metadata()`. If the transaction is aborted, this consumer goes back to its last commit.
+
+        As in aiokafka, you can pass only a `group_id` instead. The brokers then cannot refuse the offsets of a consumer
+        that has lost its partitions, and you must move the consumer back yourself after an abort.
         """
-        self._thread.run(self._transactions.send_offsets(offsets, group_metadata))
+        self._thread.run(self._transactions.send_offsets(offsets, _one_group(group_metadata, group_id)))
 
     def commit_transaction(self) -> None:
         """Commits the transaction when all its records are written. After a KafkaTimeoutError, it may or may not be
@@ -449,10 +466,14 @@ class AsyncTransactionMethods:
         await self._started_transactions().begin()
 
     async def send_offsets_to_transaction(
-        self, offsets: GivenOffsets, group_metadata: ConsumerGroupMetadata | str
+        self,
+        offsets: GivenOffsets,
+        group_metadata: ConsumerGroupMetadata | str | None = None,
+        *,
+        group_id: str | None = None,
     ) -> None:
         """Like `Producer.send_offsets_to_transaction`."""
-        await self._started_transactions().send_offsets(offsets, group_metadata)
+        await self._started_transactions().send_offsets(offsets, _one_group(group_metadata, group_id))
 
     async def commit_transaction(self) -> None:
         """Like `Producer.commit_transaction`."""

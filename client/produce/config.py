@@ -44,6 +44,11 @@ class ProducerConfig(CommonConfig):
 def producer_config(arguments: Mapping[str, Any]) -> ProducerConfig:
     """Checks the arguments of a producer. :raises KafkaConfigurationError: names the argument that is not valid"""
     values = common_values("Producer", ProducerArguments, arguments)
+    max_batch_size = values.pop("max_batch_size")
+    if max_batch_size is not None:
+        if "batch_size" in arguments:
+            raise KafkaConfigurationError("max_batch_size is another name for batch_size; pass only one of them")
+        values["batch_size"] = max_batch_size
     _check_idempotence(values)
     if values["delivery_timeout_ms"] < values["linger_ms"]:
         raise invalid("delivery_timeout_ms", values["delivery_timeout_ms"], "at least linger_ms")

@@ -8,8 +8,9 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Generator
+from contextvars import Context, copy_context
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Self
 
 from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from ..network.loop_thread import check_locks, check_loop, on_loop_thread
@@ -29,27 +30,18 @@ class AddedRecord(NamedTuple):
     timestamp: int
 
 
-class DeliveryFuture:
-    """The result of `Producer.send`. It can be used from any thread and awaited in any event loop.
-
-    Example:
-
-        from klamm.client import Producer
-
-        with Producer() as producer:
-            future = producer.send("orders", b"tea")
-            future.add_callback(lambda sent: print("written at", sent.offset))
-            future.add_errback(lambda error: print("failed:", error))
-    """
+class BaseDeliveryFuture:
+    """What the futures of both producers share. `exception` is an attribute in kafka-python, a method in asyncio."""
 
     # Create one with `delivery_future`. The class has no `__init__`, because that would double the time to create it:
     # `ProducerCore.try_send` creates one per record and sets the fields itself.
-    __slots__ = ("_added", "_batch", "_key_size", "_value_size")
+    __slots__ = ("_added", "_batch", "_header_size", "_key_size", "_value_size")
 
     _batch: ProducerBatch
     _added: Any  # an AddedRecord or the codec's own object; not read before somebody asks for the result
     _key_size: int  # -1: the record has no key
     _value_size: int
+    _header_size: int
 
     @property
     def is_done(self) -> bool:
@@ -67,11 +59,6 @@ class DeliveryFuture:
     def failed(self) -> bool:
         """Returns True if the record has failed; `exception` says why. It does not wait."""
         return self._seen_error() is not None
-
-    @property
-    def exception(self) -> KafkaError | None:
-        """Returns why the record failed, or None if it was written or is still being sent."""
-        return self._seen_error()
 
     @property
     def value(self) -> RecordMetadata | None:
@@ -104,19 +91,19 @@ class DeliveryFuture:
         if not self.is_done:
             await self._waiter()
 
-    def add_callback(self, callback: Callable[..., Any], *args: Any, **kwargs: Any) -> DeliveryFuture:
+    def add_callback(self, callback: Callable[..., Any], *args: Any, **kwargs: Any) -> Self:
         """Calls `callback(*args, metadata, **kwargs)` after success. It runs in the producer's thread and must be
         quick.
         """
         self._listen(partial(self._on_success, callback, args, kwargs))
         return self
 
-    def add_errback(self, errback: Callable[..., Any], *args: Any, **kwargs: Any) -> DeliveryFuture:
+    def add_errback(self, errback: Callable[..., Any], *args: Any, **kwargs: Any) -> Self:
         """Calls `errback(*args, exception, **kwargs)` after a failure, in the producer's thread."""
         self._listen(partial(self._on_failure, errback, args, kwargs))
         return self
 
-    def add_both(self, callback: Callable[..., Any], *args: Any, **kwargs: Any) -> DeliveryFuture:
+    def add_both(self, callback: Callable[..., Any], *args: Any, **kwargs: Any) -> Self:
         """Calls `callback` with the metadata after success, or with the exception after a failure."""
         return self.add_callback(callback, *args, **kwargs).add_errback(callback, *args, **kwargs)
 
@@ -219,9 +206,106 @@ class DeliveryFuture:
                 None,
                 self._key_size,
                 self._value_size,
-                -1,
+                self._header_size,
+                1 if log_append_time_ms >= 0 else 0,
             ),
         )
+
+
+class DeliveryFuture(BaseDeliveryFuture):
+    """The result of `Producer.send`. It can be used from any thread and awaited in any event loop.
+
+    Example:
+
+        from klamm.client import Producer
+
+        with Producer() as producer:
+            future = producer.send("orders", b"tea")
+            future.add_callback(lambda sent: print("written at", sent.offset))
+            future.add_errback(lambda error: print("failed:", error))
+    """
+
+    __slots__ = ()
+
+    @property
+    def exception(self) -> KafkaError | None:
+        """Returns why the record failed, or None if it was written or is still being sent."""
+        return self._seen_error()
+
+
+class AsyncDeliveryFuture(BaseDeliveryFuture):
+    """The result of `AsyncProducer.send`. Await it, or pass it to `asyncio.gather` or `asyncio.wait`.
+
+    Example:
+
+        import asyncio
+        from klamm.client import AsyncProducer
+
+        async def main():
+            async with AsyncProducer() as producer:
+                futures = [await producer.send("orders", item) for item in (b"tea", b"milk")]
+                await asyncio.wait(futures)
+                print([future.result().offset for future in futures])
+
+        asyncio.run(main())
+    """
+
+    __slots__ = ("_done_callbacks",)
+
+    def __init__(self) -> None:
+        self._done_callbacks: list[tuple[Callable[..., object], Context]] | None = None  # None: not listening
+
+    def result(self) -> RecordMetadata:
+        """Returns where the record was written. It does not wait.
+
+        :raises asyncio.InvalidStateError: the record is still being sent
+        :raises KafkaError: the record failed
+        """
+        self._check_done()
+        return self._result()
+
+    def exception(self) -> KafkaError | None:
+        """Returns why the record failed, or None if it was written. It does not wait.
+
+        :raises asyncio.InvalidStateError: the record is still being sent
+        """
+        self._check_done()
+        return self._seen_error()
+
+    def cancel(self, msg: object = None) -> bool:
+        """Returns False and changes nothing, because a record cannot be taken back."""
+        return False
+
+    def cancelled(self) -> bool:
+        """Returns False."""
+        return False
+
+    def add_done_callback(self, callback: Callable[[Self], object], *, context: Context | None = None) -> None:
+        """Calls `callback(future)` on the producer's event loop when the result is known."""
+        entry = (callback, copy_context() if context is None else context)
+        if self._done_callbacks is None:
+            self._done_callbacks = [entry]
+            self._on_done(self._schedule_done_callbacks)
+        else:
+            self._done_callbacks.append(entry)
+
+    def remove_done_callback(self, callback: Callable[[Self], object]) -> int:
+        """Removes a callback, and returns how often it had been added."""
+        entries = self._done_callbacks
+        if entries is None:
+            return 0
+        self._done_callbacks = [entry for entry in entries if entry[0] != callback]
+        return len(entries) - len(self._done_callbacks)
+
+    def _schedule_done_callbacks(self) -> None:
+        loop: Any = self._batch.loop
+        for callback, context in self._done_callbacks or []:
+            loop.call_soon(callback, self, context=context)
+        self._done_callbacks = None
+
+    def _check_done(self) -> None:
+        if not self.is_done:
+            raise asyncio.InvalidStateError("the record is still being sent; await its future first")
 
 
 def delivery_future(batch: ProducerBatch, index: int) -> DeliveryFuture:
@@ -229,11 +313,11 @@ def delivery_future(batch: ProducerBatch, index: int) -> DeliveryFuture:
     future = DeliveryFuture()
     future._batch = batch
     future._added = AddedRecord(index, -1)
-    future._key_size = future._value_size = -1
+    future._key_size = future._value_size = future._header_size = -1
     return future
 
 
-def observe(future: DeliveryFuture, observer: Callable[[RecordMetadata | KafkaError], None]) -> None:
+def observe(future: BaseDeliveryFuture, observer: Callable[[RecordMetadata | KafkaError], None]) -> None:
     """Calls `observer` with the result. Unlike with `add_both`, a failure does not count as looked at."""
 
     def report() -> None:

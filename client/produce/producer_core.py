@@ -35,7 +35,7 @@ from ..network.waiter import Waiter
 from ..strategies.partitioner import KeyHashes, StickyPartition
 from .accumulator import BUSY, Accumulator, QueueForgottenError
 from .config import ProducerConfig
-from .delivery_future import DeliveryFuture, delivery_future
+from .delivery_future import AsyncDeliveryFuture, BaseDeliveryFuture, DeliveryFuture, delivery_future
 from .failures import Failures
 from .flush import Flush
 from .partition_queue import PartitionQueue
@@ -77,8 +77,9 @@ class _Topic:
 class ProducerCore:
     """Must be created on its event loop. After that, `try_send` can be called from any thread."""
 
-    def __init__(self, config: ProducerConfig) -> None:
+    def __init__(self, config: ProducerConfig, *, is_async: bool = False) -> None:
         self.config = config
+        self._is_async = is_async
         self.cluster = ClusterClient(config)
         self._cache = self.cluster.cache
         self.memory_waiters: list[Waiter] = []  # threads that wait for memory
@@ -131,9 +132,9 @@ class ProducerCore:
         headers: Sequence[tuple[str, bytes | None]] | None,
         partition: Any,  # int | None, or another integer type, which compiled code would refuse
         timestamp_ms: Any,
-    ) -> DeliveryFuture | None:
-        """Appends a record. Returns None if the topic must be looked up first (see `wait_for_topic`), or if memory is
-        full.
+    ) -> Any:
+        """Appends a record, and returns the kind of future that fits the producer. Returns None if the topic must be
+        looked up first (see `wait_for_topic`), or if memory is full.
 
         :raises KafkaError: the record is not valid
         """
@@ -204,11 +205,12 @@ class ProducerCore:
                     self._sender.wake()
                 accumulator.limit_bytes = accumulator.memory_bytes_max
                 lock.release()
-                future = DeliveryFuture()
+                future: BaseDeliveryFuture = AsyncDeliveryFuture() if self._is_async else DeliveryFuture()
                 future._batch = batch
                 future._added = added
                 future._key_size = key_size
                 future._value_size = value_size
+                future._header_size = _header_size(record_headers) if record_headers else -1
                 return future
             accumulator.limit_bytes = accumulator.memory_bytes_max  # a previous holder may have left the mark
             lock.release()
@@ -495,6 +497,13 @@ def _until_done(batch: ProducerBatch) -> Iterator[DeliveryFuture]:
         yield delivery_future(batch, index)
         part, place = batch.part_of(index)
         index += part.record_count - place
+
+
+def _header_size(headers: list[tuple[str, bytes | None]]) -> int:
+    size = 0
+    for name, content in headers:
+        size += len(name.encode()) + len(content or b"")
+    return size
 
 
 def _checked_headers(headers: Sequence[Any]) -> list[tuple[str, bytes | None]]:

@@ -38,7 +38,10 @@ SECTIONS: Final = {
         ),
         ApiPage("sdk/async-producer", "AsyncProducer", "The producer for asyncio.", "AsyncProducer"),
         ApiPage(
-            "sdk/delivery-future", "DeliveryFuture", "The result of a send.", "DeliveryFuture -__init__, RecordMetadata"
+            "sdk/delivery-future",
+            "DeliveryFuture",
+            "The result of a send.",
+            "DeliveryFuture -__init__, AsyncDeliveryFuture -__init__, RecordMetadata",
         ),
     ],
     "consumers": [

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from harness.fake_broker import FakeCluster, ProduceFault, stored_headers
 from harness.fake_controllers import until
-from klamm.client import AsyncProducer, DeliveryFuture, TopicPartition
+from klamm.client import AsyncDeliveryFuture, AsyncProducer, TopicPartition
 from klamm.client.produce import producer_core, sender
 from klamm.proto.broker_pb2 import MetadataRequest, ProduceRequest
 from klamm.proto.errors import (
@@ -53,7 +53,9 @@ def run(body: Body, *, partitions: int = 1, brokers: int = 3, **arguments: Any) 
     asyncio.run(main())
 
 
-async def send_many(producer: AsyncProducer, count: int, *, start: int = 0, partition: int = 0) -> list[DeliveryFuture]:
+async def send_many(
+    producer: AsyncProducer, count: int, *, start: int = 0, partition: int = 0
+) -> list[AsyncDeliveryFuture]:
     """Sends records numbered from `start`, in several batches."""
     futures = []
     for number in range(start, start + count):
@@ -83,7 +85,7 @@ def test_a_record_lands_where_its_metadata_says() -> None:
         (batch,) = cluster.partition("orders", sent.partition).batches
         (record,) = read_batch(batch.data)
         assert (record.key, record.value, record.headers, record.timestamp) == (b"k", b"v", [("h", b"x")], 123)
-        assert future.succeeded() and future.value == sent and future.exception is None
+        assert future.succeeded() and future.value == sent and future.exception() is None
 
     run(body, partitions=4)
 
@@ -105,7 +107,7 @@ def test_a_topic_that_grows_while_a_record_is_sent_harms_nobody(monkeypatch: pyt
         await producer.send_and_wait("orders", b"x" * 100)  # the next record may choose another partition
         cluster.create_topic("orders", 3)
         grown = await cluster.brokers[0].GetMetadata(MetadataRequest(topics=["orders"]), None)
-        others: list[DeliveryFuture | None] = []
+        others: list[AsyncDeliveryFuture | None] = []
 
         def meanwhile(headers: object) -> list[tuple[str, bytes | None]]:
             monkeypatch.undo()
@@ -374,7 +376,7 @@ def test_a_record_that_fails_permanently_fails_alone() -> None:
         failed = await producer.send("orders", b"bad", partition=0)
         with pytest.raises(InvalidRecordError, match="no such thing"):
             await failed
-        assert failed.failed() and isinstance(failed.exception, InvalidRecordError)
+        assert failed.failed() and isinstance(failed.exception(), InvalidRecordError)
         futures = await send_many(producer, 30, start=1)
         assert [(await future).offset for future in futures] == list(range(1, 31))
 
@@ -627,7 +629,7 @@ def test_a_topic_that_is_made_again_while_a_record_is_sent_harms_nobody(monkeypa
         deleted = await cluster.brokers[0].GetMetadata(MetadataRequest(topics=["orders"]), None)
         cluster.create_topic("orders")
         made_again = await cluster.brokers[0].GetMetadata(MetadataRequest(topics=["orders"]), None)
-        others: list[DeliveryFuture | None] = []
+        others: list[AsyncDeliveryFuture | None] = []
 
         def meanwhile(headers: object) -> list[tuple[str, bytes | None]]:
             monkeypatch.undo()
@@ -836,7 +838,7 @@ def test_a_closed_producer_says_so() -> None:
 
 def test_what_was_accepted_while_it_was_being_closed_is_written() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
-        futures: list[DeliveryFuture] = []
+        futures: list[AsyncDeliveryFuture] = []
 
         async def send() -> None:
             with pytest.raises(IllegalStateError, match="closed"):
@@ -899,7 +901,7 @@ def test_a_producer_that_was_not_started_says_so() -> None:
 @pytest.mark.slow
 def test_many_partitions_and_leaders_in_turmoil() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
-        futures: list[list[DeliveryFuture]] = [[] for _ in range(6)]
+        futures: list[list[AsyncDeliveryFuture]] = [[] for _ in range(6)]
         for number in range(1200):
             partition = number % 6
             futures[partition].append(await producer.send("orders", b"%d" % number, partition=partition))
