@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from .arguments import (
     CommonArguments,
@@ -47,6 +47,8 @@ def _parse_address(entry: object) -> BrokerAddress:
 @dataclass(frozen=True, slots=True)
 class CommonConfig(Security):
     """The checked arguments that all clients have."""
+
+    kind: ClassVar[str] = "admin client"
 
     bootstrap_servers: tuple[BrokerAddress, ...]
     client_id: str

@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
-import atexit
-import logging
-import os
 import time
-import weakref
 from datetime import datetime, timedelta
 from types import TracebackType
-from typing import Any, Final, Generic, Self, Unpack
+from typing import Any, Final, Generic, Self, Unpack, cast
 
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from .arguments import ProducerArguments
@@ -21,17 +16,12 @@ from .produce.config import producer_config
 from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture
 from .produce.flush import Flush
 from .produce.inbox import find_inbox, knows_inbox, to_inbox
+from .produce.lifetime import close_core, flush_core, open_core
 from .produce.producer_core import ProducerCore
 from .serialization.conversion import refuse_async
 from .structs import Headers, RecordMetadata
 from .transactions import AsyncTransactionMethods, TransactionMethods, Transactions
 
-logger = logging.getLogger(__name__)
-
-_EXIT_FLUSH_S: Final = 2.0
-"""How long a producer that was never closed may take at exit to send its remaining records."""
-_ABORT_MS_MAX: Final = 5000.0
-"""How long close() tries to abort an open transaction. After that, the brokers do it when the transaction times out."""
 _TURN_S: Final = 0.05
 """How long flush() waits for one iteration of the event loop when it has no time left, so that flush(0) can tell
 whether everything is done.
@@ -70,16 +60,25 @@ class Producer(TransactionMethods, Generic[V, K]):
         self._config = producer_config(arguments)
         refuse_async(self._config.serializer, "Producer")
         self._serializer = self._config.serializer
-        self._thread = loop_thread()
         self._closed = False
-        self._core = self._thread.run(_make_core(self._config))
-        self._transactions = Transactions(self._core.transactions)
         self._serializes = self._serializer.converts
-        # The event loop keeps a reference to the core while records are being sent, and through it to the producer. If
-        # a function creates a producer and forgets it, its records are therefore still flushed at exit.
-        self._core.owner = self
-        self._thread.waits_for(self._core.lock)
-        _open_producers.add(self)
+        loop_thread().run(self._open())
+
+    async def _open(self) -> None:
+        self._thread = loop_thread()
+        self._core = open_core(self, self._config, self._thread)
+        self._transactions = Transactions(self._core.transactions)
+
+    def _started(self) -> ProducerCore:
+        """Returns the core. In a forked child process, the first call replaces that of the parent."""
+        # With the same transactional id, the children would fence each other.
+        if self._core.is_inherited and self._config.transactional_id is None and not self._closed:
+            loop_thread().run(self._open_after_fork())
+        return self._core
+
+    async def _open_after_fork(self) -> None:
+        if self._core.is_inherited:  # another thread may have been quicker
+            await self._open()
 
     def send(
         self,
@@ -113,6 +112,7 @@ class Producer(TransactionMethods, Generic[V, K]):
             key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
+            core = self._started()
             if not knows_inbox(core.cluster, topic):
                 core.check_accepts()
                 self._thread.run(find_inbox(core.cluster, topic, self._config.max_block_ms))
@@ -131,9 +131,8 @@ class Producer(TransactionMethods, Generic[V, K]):
         timestamp_ms: int | None = None,
     ) -> DeliveryFuture:
         """Sends a record as it is, whatever serializers or types the producer has."""
-        core = self._core
+        core = self._started()
         deadline = time.monotonic() + self._config.max_block_ms / 1000
-        future: AsyncDeliveryFuture
         while (future := core.try_send(topic, value, key, headers, partition, timestamp_ms)) is None:
             self._thread.check()
             if self._closed:
@@ -144,7 +143,7 @@ class Producer(TransactionMethods, Generic[V, K]):
                 self._thread.run(core.wait_for_topic(topic, remaining_s * 1000, limit_ms=self._config.max_block_ms))
             else:
                 self._wait_for_memory(deadline)
-        return future
+        return cast("DeliveryFuture", future)
 
     def _wait_for_memory(self, deadline: float) -> None:
         core = self._core
@@ -162,6 +161,7 @@ class Producer(TransactionMethods, Generic[V, K]):
 
         :raises KafkaTimeoutError: this took more than `timeout` seconds; the remaining records are still being sent
         """
+        self._started()
         self._thread.check()
         deadline = None if timeout is None else time.monotonic() + timeout
         flush = Flush()
@@ -183,15 +183,16 @@ class Producer(TransactionMethods, Generic[V, K]):
 
     def partitions_for(self, topic: str, timeout_ms: float | None = None) -> set[int]:
         """Returns the partitions of a topic. :raises KafkaTimeoutError: the topic is unknown after `timeout_ms`"""
-        if not self._core.knows(topic):
+        if not self._started().knows(topic):
             timeout_ms = self._config.max_block_ms if timeout_ms is None else timeout_ms
             self._thread.run(self._core.wait_for_topic(topic, timeout_ms))
         return self._core.partitions_for(topic) or set()
 
     def bootstrap_connected(self) -> bool:
         """Returns True if a broker responds."""
+        core = self._started()
         try:
-            self._thread.run(self._core.cluster.refresh())
+            self._thread.run(core.cluster.refresh())
         except KafkaError:
             return False
         return True
@@ -200,22 +201,11 @@ class Producer(TransactionMethods, Generic[V, K]):
         """Flushes for up to `timeout` seconds and stops. Records that are not acknowledged by then fail. An open
         transaction is aborted.
         """
-        if self._closed or self._core.closed:
-            return
-        self._thread.check()
-        self._core.refuse()
-        try:
-            if self._core.transactions is not None:
-                self._thread.run(self._core.transactions.close(_abort_ms(timeout)))
-            elif timeout is None or timeout > 0:
-                self.flush(timeout)
-        except KafkaTimeoutError:
-            logger.warning("producer_closed_with_records_under_way timeout_s=%s", timeout)
-        finally:
-            self._closed = True
-            _open_producers.discard(self)
-            self._thread.run(self._core.close(_closed_error()))
-            self._thread.forget(self._core.lock)
+        if not self._core.closed:
+            self._thread.check()
+            self._core.refuse()
+            self._thread.run(close_core(self._core, timeout))
+        self._closed = True
 
     def __enter__(self) -> Self:
         return self
@@ -253,9 +243,9 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         self._transactions: Transactions | None = None
 
     async def start(self) -> None:
-        """Starts the producer on the running event loop."""
-        if self._core is None:
-            self._core = ProducerCore(self._config, is_async=True)
+        """Starts the producer on the running event loop. After `stop`, it starts again, also on another loop."""
+        if self._core is None or self._core.ends or self._core.loop.is_closed():
+            self._core = open_core(self, self._config)
             self._transactions = Transactions(self._core.transactions)
 
     async def send(
@@ -300,7 +290,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
                 await core.wait_for_topic(topic, remaining_ms, limit_ms=self._config.max_block_ms)
             else:
                 await core.wait_for_memory(remaining_ms)
-        return future
+        return cast("AsyncDeliveryFuture", future)
 
     async def send_and_wait(
         self,
@@ -318,13 +308,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
 
     async def flush(self, timeout: float | None = None) -> None:
         """Like `Producer.flush`."""
-        core = self._started()
-        try:
-            async with asyncio.timeout(timeout):
-                await core.flushed()
-                await core.answered()
-        except TimeoutError:
-            raise KafkaTimeoutError(f"flush: some records were not acknowledged within {timeout} s") from None
+        await flush_core(self._started(), timeout)
 
     async def partitions_for(self, topic: str) -> set[int]:
         """Like `Producer.partitions_for`."""
@@ -335,19 +319,8 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
 
     async def close(self, timeout: float | None = None) -> None:
         """Like `Producer.close`."""
-        core = self._core
-        if core is None or core.closed:
-            return
-        core.refuse()
-        try:
-            if core.transactions is not None:
-                await core.transactions.close(_abort_ms(timeout))
-            elif timeout is None or timeout > 0:
-                await self.flush(timeout)
-        except KafkaTimeoutError:
-            logger.warning("producer_closed_with_records_under_way timeout_s=%s", timeout)
-        finally:
-            await core.close(_closed_error())
+        if self._core is not None and not self._core.closed:
+            await close_core(self._core, timeout)
 
     stop = close
 
@@ -366,48 +339,12 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         if self._core is None:
             raise IllegalStateError("the producer is not started; call `await producer.start()`, or use `async with`")
         if self._core.closed:
-            raise IllegalStateError("the producer is closed; create a new one")
+            raise IllegalStateError(self._core.closed_reason)
+        if self._core.loop.is_closed():
+            raise IllegalStateError("the producer's event loop is closed; call `await producer.start()` on this one")
         return self._core
 
     def _started_transactions(self) -> Transactions:
         self._started()
         assert self._transactions is not None
         return self._transactions
-
-
-async def _make_core(config: Any) -> ProducerCore:
-    return ProducerCore(config)
-
-
-def _closed_error() -> KafkaError:
-    return IllegalStateError(
-        "the producer was closed before the record was acknowledged; it may or may not have been written"
-    )
-
-
-def _abort_ms(timeout: float | None) -> float:
-    """Returns how long close() tries to abort an open transaction."""
-    return _ABORT_MS_MAX if timeout is None else min(max(0.0, timeout * 1000), _ABORT_MS_MAX)
-
-
-_open_producers: weakref.WeakSet[Producer] = weakref.WeakSet()
-
-
-def _close_at_exit() -> None:
-    for producer in list(_open_producers):
-        producer._thread.ends()
-        try:
-            producer.close(timeout=_EXIT_FLUSH_S)
-        except KafkaError as error:
-            logger.warning("producer_close_failed error=%s", error)
-
-
-def _forget_after_fork() -> None:
-    for producer in list(_open_producers):
-        producer._core.forget_after_fork()
-    _open_producers.clear()
-
-
-atexit.register(_close_at_exit)
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_forget_after_fork)

@@ -25,6 +25,7 @@ from ..proto.errors import BadRecordError, IllegalArgumentError, IllegalStateErr
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
 from .consumer_record import K, V
+from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .serialization.conversion import refuse_async
 from .share.config import share_consumer_config
@@ -39,12 +40,16 @@ class _ShareConsumerBase:
 
     def __init__(self, arguments: Mapping[str, Any]) -> None:
         config = self._config = share_consumer_config(arguments)
-        self._runtime = ShareRuntime(config)
+        self._deserializer = config.deserializer
+        self._open()
+
+    def _open(self) -> None:
+        self._runtime = ShareRuntime(self._config)
         self._topics: list[str] = []
         self._is_closed = False
-        self._deserializer = config.deserializer
         # The background loop keeps the runtime alive, so a forgotten consumer would otherwise stay in its group.
-        weakref.finalize(self, self._runtime.close_soon).atexit = False
+        self._finalizer = weakref.finalize(self, self._runtime.close_soon)
+        self._finalizer.atexit = False
 
     def subscription(self) -> set[str]:
         """Returns the subscribed topics."""
@@ -229,7 +234,14 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         self._first_topics = _topic_names(topics) if topics else []
 
     async def start(self) -> None:
-        """Subscribes to the topics of the constructor. `async with` calls it."""
+        """Subscribes to the topics of the constructor. `async with` calls it.
+
+        After `stop`, the consumer joins its group again, with the topics that it had last.
+        """
+        if self._is_closed or self._runtime.thread is not loop_thread():  # a forked child has a thread of its own
+            self._first_topics = self._topics or self._first_topics
+            self._finalizer.detach()
+            self._open()
         if self._first_topics and not self._topics:
             await self.subscribe(self._first_topics)
 
@@ -245,6 +257,7 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         return await self._poll(timeout_ms)
 
     async def _poll(self, timeout_ms: float) -> Job | None:
+        self._runtime.thread.check()
         deadline = self._deadline(timeout_ms)
         await asyncio.sleep(0)  # otherwise a loop over a full queue would block the event loop
         while (job := await self._take(deadline, is_brief=timeout_ms < UNCLAIMED_MS)) is not None:
@@ -301,6 +314,7 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         try:
             await self.start()
         except BaseException:
+            self._is_closed = True
             self._runtime.close_soon()
             raise
         return self

@@ -365,7 +365,7 @@ def _one_group(group_metadata: ConsumerGroupMetadata | str | None, group_id: str
         return group_metadata
     if group_metadata is None and group_id is not None:
         return group_id
-    raise IllegalArgumentError("send_offsets_to_transaction: pass either group_metadata or group_id")
+    raise IllegalArgumentError("send_offsets_to_transaction: pass either consumer.group_metadata() or a group_id")
 
 
 class TransactionMethods:

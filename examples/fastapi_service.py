@@ -31,6 +31,7 @@ class Order(BaseModel):
 
 async def count_orders():
     # Without a group, each start reads the topic from its beginning, and so builds the totals again.
+    totals.clear()
     async with AsyncConsumer(TOPIC, bootstrap_servers=SERVERS, auto_offset_reset="earliest") as consumer:
         async for record in consumer:
             try:

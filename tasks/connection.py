@@ -96,6 +96,6 @@ class Connection:
 
 
 def close_all() -> None:
-    """Closes all connections of this process. The test kit calls it before and after each test."""
+    """Closes all connections of this process, for example before a fork. The test kit calls it around each test."""
     for connection in list(_connections):
         connection.close()

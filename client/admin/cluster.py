@@ -457,6 +457,10 @@ class AsyncAdmin(
         """
         await self._client().refresh()
 
+    async def start(self) -> None:
+        """Makes a closed client usable again, also on another event loop. It connects on first use."""
+        self._closed = False
+
     async def close(self) -> None:
         """Closes the connections. A second call does nothing."""
         self._closed = True
@@ -465,6 +469,7 @@ class AsyncAdmin(
             await cluster.close()
 
     async def __aenter__(self) -> Self:
+        await self.start()
         return self
 
     async def __aexit__(
@@ -537,6 +542,8 @@ def _blocking(
 
     @wraps(method)
     def call(admin: Admin, /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
+        if admin._admin._cluster is None:  # it has not connected, so it may move to the loop of a forked child
+            admin._thread = loop_thread()
         return admin._thread.run(method(admin._admin, *args, **kwargs))
 
     call.__module__, call.__qualname__ = __name__, f"Admin.{method.__name__}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
@@ -34,6 +34,8 @@ ASSIGNORS: Final[dict[str, type[Assignor]]] = {
 @dataclass(frozen=True, slots=True)
 class ConsumerConfig(CommonConfig):
     """The checked arguments of a consumer."""
+
+    kind: ClassVar[str] = "consumer"
 
     auto_offset_reset: str
     deserializer: RecordDeserializer | None

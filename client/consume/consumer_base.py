@@ -7,6 +7,7 @@ from collections.abc import Callable, Generator, Iterable, Mapping
 
 from ...proto.errors import IllegalStateError, KafkaError, WakeupError
 from ...proto.identifiers import TopicPartition
+from ..network.fork import check_fork
 from ..structs import (
     EARLIEST,
     LATEST,
@@ -44,6 +45,7 @@ class ConsumerBase:
         self._polls = max(0, self._polls - 1)
 
     def _of_core(self) -> ConsumerCore:
+        check_fork()
         core = self._core
         if core is None:
             raise IllegalStateError("the consumer is not started; call `await consumer.start()`, or use `async with`")

@@ -23,7 +23,7 @@ from ...transport.cancellation import end_tasks
 from ..consumer_record import K, V
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
-from ..network.loop_thread import FORK_ADVICE
+from ..network.fork import FORK_ADVICE
 from ..structs import EARLIEST, LATEST, ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, Partition
 from .assignment import Assignment
 from .batch_readers import CodecReader, CursorReader

@@ -86,7 +86,7 @@ class ClusterClient:
         self.clock = clock or SystemClock()
         self.random = random or Random()
         self.channels = Channels(
-            config.client_id, config, max(SETUP_TIMEOUT_MS, config.request_timeout_ms // _SETUP_SHARE)
+            config.client_id, config, max(SETUP_TIMEOUT_MS, config.request_timeout_ms // _SETUP_SHARE), config.kind
         )
         self.timeouts = GrowingTimeouts()
         self.topics: set[str] | None = set()  # the topics to keep up to date; None: all
@@ -105,6 +105,7 @@ class ClusterClient:
         """Cancels a running refresh and closes the channels."""
         self._closed = True
         await end_tasks(self._refreshing)
+        self._refreshing = None  # its exception would keep a channel alive: see `fork.py`
         await self.channels.close()
 
     async def refresh(self, only: Collection[str] = (), *, every: bool = False, create: bool = False) -> None:

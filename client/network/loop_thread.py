@@ -1,8 +1,7 @@
 """The background thread with the event loop of all blocking clients in this process.
 
 It is a daemon thread, so it never keeps a program from ending. A forked child process does not have this thread, so
-clients from before the fork raise an error there. New ones get their own loop, unless the parent had already used gRPC
-(see `transport.py`).
+it starts one of its own (see `fork.py`).
 """
 
 from __future__ import annotations
@@ -17,16 +16,14 @@ from concurrent.futures import CancelledError
 from typing import Any, Final, TypeVar
 
 from ...proto.errors import IllegalStateError, KafkaTimeoutError
+from .fork import inherited_client_error
+from .green_threads import refuse_green_threads
 from .waiter import Waiter
 
 Result = TypeVar("Result")
 
 logger = logging.getLogger(__name__)
 
-MADE_BEFORE_FORK: Final = "this client was created before a fork"
-FORK_ADVICE: Final = (
-    "create clients only after the fork, or start the child process with multiprocessing's 'spawn' or 'forkserver'"
-)
 INTERRUPTED: Final = (
     "a signal handler or a finalizer interrupted a client and cannot use Klamm, because the client can only "
     "continue afterwards; set a flag there, or raise SystemExit, and do the rest in the main program"
@@ -41,6 +38,7 @@ class LoopThread:
     """An event loop in a daemon thread."""
 
     def __init__(self) -> None:
+        refuse_green_threads()
         self.loop = _new_event_loop()
         self._pid = os.getpid()
         self._timeout_s: float | None = None
@@ -112,7 +110,8 @@ class LoopThread:
     def check(self) -> None:
         """:raises IllegalStateError: this thread must not wait for the loop"""
         if self._pid != os.getpid():
-            raise IllegalStateError(f"{MADE_BEFORE_FORK}; {FORK_ADVICE}")
+            raise inherited_client_error()
+        refuse_green_threads()
         if self.is_current:
             raise IllegalStateError(
                 "a blocking call is not possible in a callback, because it would wait for itself; use the asyncio "
@@ -157,7 +156,7 @@ def check_locks() -> None:
 def check_loop(loop: object) -> None:
     """:raises IllegalStateError: the loop belongs to blocking clients of the parent process"""
     if any(lost is loop for lost in _lost_loops):
-        raise IllegalStateError(f"{MADE_BEFORE_FORK}; {FORK_ADVICE}")
+        raise inherited_client_error()
 
 
 def _forget_after_fork() -> None:

@@ -32,8 +32,12 @@ async def ask_controller(address: str, timeout_ms: float) -> DescribeQuorumRespo
     from ...proto.controller_pb2 import DescribeQuorumRequest
     from ...proto.controller_pb2_grpc import ControllerStub
     from ...transport.channels import client_channel
+    from .fork import GrpcUser, check_fork
     from .transport import call
 
+    check_fork()
+    user = GrpcUser("the connection to a controller")
+    user.connect()
     async with client_channel(address) as channel:
         stub = ControllerStub(channel)
         response: DescribeQuorumResponse = await call(stub.DescribeQuorum, DescribeQuorumRequest(), timeout_ms)

@@ -28,7 +28,6 @@ from ...proto.broker_pb2 import DESCRIPTOR, MetadataRequest, ProduceResponse
 from ...proto.broker_pb2_grpc import BrokerStub
 from ...proto.errors import (
     ErrorCode,
-    IllegalStateError,
     KafkaError,
     MessageSizeTooLargeError,
     NetworkError,
@@ -44,8 +43,9 @@ from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.real_time import is_wall_time_faked
 from ..security import Security
 from ..structs import BrokerAddress
+from .fork import GrpcUser, check_fork
+from .green_threads import refuse_green_threads
 from .login import ClientLogin, LoggedInStub
-from .loop_thread import FORK_ADVICE
 from .poller_errors import ignore_harmless_poller_errors
 
 Response = TypeVar("Response")
@@ -64,10 +64,6 @@ _ENDED_WHILE_WRITING: Final = ("RST_STREAM", "Internal error from Core")
 """What gRPC may say of a stream that the broker ends while this side writes, in place of the broker's own status
 (https://github.com/grpc/grpc/issues/36066).
 """
-_first_pid: int | None = None
-"""The process that created the first channel. grpc.aio relies on a thread that a forked child process does not have, so
-calls there would never end.
-"""
 
 
 class NotGrpcError(NetworkError):
@@ -78,15 +74,18 @@ class Channels:
     """One channel per address. All calls must come from one event loop."""
 
     def __init__(
-        self, client_id: str, security: Security | None = None, setup_timeout_ms: int = SETUP_TIMEOUT_MS
+        self,
+        client_id: str,
+        security: Security | None = None,
+        setup_timeout_ms: int = SETUP_TIMEOUT_MS,
+        kind: str = "client",
     ) -> None:
-        """:raises IllegalStateError: this process was forked from one that had created channels
+        """:raises IllegalStateError: gRPC cannot work in this process, because of a fork, gevent or eventlet
         :raises KafkaConfigurationError: a certificate or key cannot be used
         """
-        if _first_pid not in (None, os.getpid()):
-            raise IllegalStateError(
-                f"gRPC was used before a fork and does not work in the child process; {FORK_ADVICE}"
-            )
+        check_fork()
+        refuse_green_threads()
+        self.user: Final = GrpcUser(f"the {kind} with client_id={client_id!r}")
         self._client_id = client_id
         self.setup_timeout_ms: Final = setup_timeout_ms
         self._certificates = None if security is None else security.certificates()
@@ -113,10 +112,10 @@ class Channels:
         """Returns the Broker service at an address. Its ProduceStream accepts requests as bytes, see
         `produce_message.py`. It also has TakeJobs of the Records service.
         """
-        global _first_pid
+        check_fork()
         found = self._channels.get(address)
         if found is None:
-            _first_pid = os.getpid()
+            self.user.connect()
             ignore_harmless_poller_errors(asyncio.get_running_loop())
             user_agent = ("grpc.primary_user_agent", f"klamm/{self._client_id}")
             version = ("grpc.secondary_user_agent", f"klamm-version/{__version__}")
@@ -142,6 +141,7 @@ class Channels:
         channels, self._channels = self._channels, {}
         for channel, _ in channels.values():
             await channel.close(None)
+        self.user.disconnect()
 
 
 async def call(method: Callable[..., Awaitable[Response]], request: Any, timeout_ms: float) -> Response:

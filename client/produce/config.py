@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
@@ -20,6 +20,8 @@ from ..strategies.partitioner import Partitioner
 @dataclass(frozen=True, slots=True)
 class ProducerConfig(CommonConfig):
     """The checked arguments of a producer. `acks` is -1 for "all"."""
+
+    kind: ClassVar[str] = "producer"
 
     serializer: RecordSerializer
     acks: int

@@ -30,7 +30,8 @@ from ...proto.records.codec import NO_HEADERS, RECORD_OVERHEAD_MAX
 from ..arguments import REQUEST_SIZE_MAX
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
-from ..network.loop_thread import FORK_ADVICE, INTERRUPTED, is_mine
+from ..network.fork import inherited_client_error
+from ..network.loop_thread import INTERRUPTED, is_mine
 from ..network.waiter import Waiter
 from ..strategies.partitioner import KeyHashes, StickyPartition
 from .accumulator import BUSY, Accumulator, QueueForgottenError
@@ -86,9 +87,9 @@ class ProducerCore:
         self.closed = False
         self.refuses = False  # True if it accepts no records: between transactions, and when it is closed or closing
         self.closed_reason = "the producer is closed"
-        self._ends = False  # True if it will never accept records again
-        self.owner: object = None  # see Producer
-        self._loop = asyncio.get_running_loop()
+        self.ends = False  # True if it will never accept records again
+        self.is_inherited = False  # True in a forked child process
+        self.loop = asyncio.get_running_loop()
         self._memory_futures: list[asyncio.Future[None]] = []
         self._accumulator = Accumulator(
             batch_size=config.batch_size,
@@ -100,7 +101,7 @@ class ProducerCore:
             new_builder=record_codec.new_builder,
             now_ms=self.cluster.clock.monotonic_ms,
             lock=threading.RLock(),
-            loop=self._loop,
+            loop=self.loop,
         )
         self.failures = Failures()
         self.transactions = (
@@ -233,7 +234,7 @@ class ProducerCore:
             raise self._refusal()
 
     def _refusal(self) -> KafkaError:
-        if self.transactions is not None and not self._ends:
+        if self.transactions is not None and not self.ends:
             return self.transactions.refusal()
         return IllegalStateError(self.closed_reason)
 
@@ -253,6 +254,11 @@ class ProducerCore:
     @property
     def memory_is_full(self) -> bool:
         return self._accumulator.used_bytes >= self.config.buffer_memory
+
+    def unfinished_record_count(self) -> int:
+        """Returns how many records have no result yet."""
+        with self._accumulator.lock, self._accumulator.busy:
+            return sum(batch.record_count for batch in self._accumulator.unfinished())
 
     def knows(self, topic: str) -> bool:
         """True if a record for the topic can be appended without asking a broker."""
@@ -349,7 +355,7 @@ class ProducerCore:
         backoff = Backoff(self.cluster.random, initial_ms=25)
         reason = "no broker has answered yet"
         while not self.knows(topic):
-            if self._ends:
+            if self.ends:
                 raise IllegalStateError(self.closed_reason)
             with self._accumulator.lock, self._accumulator.busy:
                 self._keep_fresh(topic)
@@ -388,7 +394,7 @@ class ProducerCore:
 
     def _on_metadata(self) -> None:
         # Not immediately, because the sender also reports changes, and holds the lock then.
-        self._loop.call_soon(self._forget_deleted)
+        self.loop.call_soon(self._forget_deleted)
 
     def _forget_deleted(self) -> None:
         """Removes the state of deleted topics without waiting batches. Otherwise it would grow for as long as topics
@@ -418,7 +424,7 @@ class ProducerCore:
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 while self.memory_is_full and not self.closed:
-                    waiter: asyncio.Future[None] = self._loop.create_future()
+                    waiter: asyncio.Future[None] = self.loop.create_future()
                     self._memory_futures.append(waiter)
                     await waiter
         except TimeoutError:
@@ -434,9 +440,11 @@ class ProducerCore:
         """Called in a child process: the thread of the event loop exists only in the parent, and any thread may have
         held the lock.
         """
-        self.closed = self.refuses = self._ends = True
+        self.closed = self.refuses = self.ends = True
         self._accumulator.forget_after_fork(threading.RLock())
-        self.closed_reason = f"this producer was created before a fork; {FORK_ADVICE}"
+        self.closed_reason = str(inherited_client_error())
+        self.is_inherited = True
+        self.failures.dismiss()  # the parent reports them
 
     async def flushed(self) -> None:
         """Sends all records now, and returns when each is written or has failed."""
@@ -457,13 +465,13 @@ class ProducerCore:
         self._alone(self._refuse)
 
     def _refuse(self) -> None:
-        self.refuses = self._ends = True
+        self.refuses = self.ends = True
         self._accumulator.close()
 
     def _accept(self, accepts: bool) -> None:
         """A transaction begins or ends. In between, `try_send` finds no memory, and then the reason."""
         with self._accumulator.lock, self._accumulator.busy:
-            if not self._ends:
+            if not self.ends:
                 self.refuses = not accepts
                 self._accumulator.memory_bytes_max = self.config.buffer_memory if accepts else 0
         if not accepts:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 from ...proto.errors import KafkaConfigurationError
 from ..arguments import (
@@ -19,6 +19,8 @@ from ..structs import LostJob
 @dataclass(frozen=True, slots=True)
 class ShareConsumerConfig(CommonConfig):
     """The checked arguments of a share consumer."""
+
+    kind: ClassVar[str] = "share consumer"
 
     group_id: str
     deserializer: RecordDeserializer | None

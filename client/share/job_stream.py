@@ -69,7 +69,8 @@ class JobStream:
     def abort(self, error: KafkaError) -> None:
         """Ends the stream now. `run` returns the error."""
         self._abort_error = self._abort_error or error
-        self._call.cancel()
+        if self._call is not None:
+            self._call.cancel()
 
     async def run(self, on_response: Callable[[pb.TakeJobsResponse], None]) -> KafkaError:
         """Sends and receives until the stream ends, and returns the reason."""
@@ -86,6 +87,7 @@ class JobStream:
         finally:
             self._call.cancel()
             await end_tasks(writer)
+            self._call = None  # it would keep the connection open until the next garbage collection
 
     async def _read(self) -> pb.TakeJobsResponse:
         try:

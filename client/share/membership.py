@@ -84,6 +84,7 @@ class Membership:
     async def close(self) -> None:
         self.leave()
         await end_tasks(self._keeper, *self._logins)
+        self._keeper = None  # its exception would keep a channel alive: see `network/fork.py`
         await self._cluster.close()
 
     async def resume(self, ended: JobStream, error: KafkaError, held: Sequence[pb.Job]) -> JobStream:

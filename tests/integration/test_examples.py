@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
+import runpy
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.fake_controllers import until
 from harness.free_ports import free_range
 from harness.repository import ROOT
 from klamm.testing import Kit
@@ -129,6 +132,19 @@ def test_the_web_service_counts_orders_and_knows_them_after_a_restart(klamm: Kit
     klamm.topic("web-orders").seed(["no order", None, {"item": "tea", "quantity": 1}], key="tea")
     with web_service(klamm) as client:
         klamm.wait_until(lambda: client.get("/totals").json() == {"tea": 3})
+
+
+def test_the_web_service_can_be_started_twice_in_one_process(klamm: Kit) -> None:
+    service = runpy.run_path(str(example("fastapi_service.py")[-1]))
+
+    async def order_once(quantity: int) -> None:
+        async with service["lifespan"](service["app"]):
+            await service["place_order"](service["Order"](item="tea", quantity=quantity))
+            await until(lambda: service["totals"]["tea"] >= quantity)
+
+    asyncio.run(order_once(1))
+    asyncio.run(order_once(16))
+    assert service["totals"] == {"tea": 17}
 
 
 def test_a_killed_leader_loses_no_record() -> None:

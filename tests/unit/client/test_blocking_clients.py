@@ -18,9 +18,9 @@ import pytest
 from harness.fake_broker import FakeCluster
 from klamm.client import Consumer, DeliveryFuture, KafkaConsumer, KafkaProducer, Producer, RecordMetadata
 from klamm.client import consumer as consumer_module
-from klamm.client import producer as producer_module
 from klamm.client.network import loop_thread as loop_thread_module
 from klamm.client.network.loop_thread import LoopThread, loop_thread
+from klamm.client.produce import lifetime
 from klamm.proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from unit.client.test_consumer import fill
 
@@ -176,7 +176,7 @@ def test_a_producer_that_a_function_made_and_forgot_is_flushed_at_the_end(
 
     future = work()
     gc.collect()
-    producer_module._close_at_exit()
+    lifetime._finish_all()
     assert future.succeeded()
 
 
@@ -326,7 +326,7 @@ def test_a_client_made_before_a_fork_says_so_in_the_child() -> None:
     program = (
         "import os\n"
         "from klamm.client import Consumer, Producer, TopicPartition\n"
-        "producer = Producer(bootstrap_servers='127.0.0.1:1')\n"
+        "producer = Producer(bootstrap_servers='127.0.0.1:1', transactional_id='shop')\n"
         "consumer = Consumer(bootstrap_servers='127.0.0.1:1')\n"
         "consumer.assign([TopicPartition('t', 0)])\n"
         "child = os.fork()\n"
@@ -362,12 +362,13 @@ def test_a_future_from_before_a_fork_says_so_in_the_child(cluster: FakeCluster) 
 
 
 @pytest.mark.slow
-def test_a_client_made_in_the_child_says_so_where_the_parent_has_used_one(cluster: FakeCluster) -> None:
+def test_a_client_made_in_the_child_says_so_where_the_parent_is_connected(cluster: FakeCluster) -> None:
     program = (
         "import os, signal\n"
         "from klamm.client import Consumer\n"
         f"servers = '{cluster.bootstrap_servers}'\n"
-        "assert Consumer(bootstrap_servers=servers).topics() == {'orders'}\n"
+        "consumer = Consumer(bootstrap_servers=servers)\n"
+        "assert consumer.topics() == {'orders'}\n"
         "child = os.fork()\n"
         "if child: raise SystemExit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))\n"
         "signal.alarm(10)\n"
@@ -375,7 +376,7 @@ def test_a_client_made_in_the_child_says_so_where_the_parent_has_used_one(cluste
         "except Exception as error: print(type(error).__name__, error)\n"
     )
     output = _output_of(program)
-    assert "IllegalStateError" in output and "create clients only after the fork" in output
+    assert "IllegalStateError" in output and "close the consumer with client_id='klamm'" in output
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from harness.record_batches import InterruptibleBuilder
 from klamm.client import Consumer, ConsumerRecord, DeliveryFuture, Producer, TopicPartition
 from klamm.client.consume.positions import PartitionPosition
 from klamm.client.network.loop_thread import is_mine, loop_thread
+from klamm.client.produce.lifetime import close_core
 from klamm.client.produce.partition_queue import PartitionQueue
 from klamm.client.produce.transaction_manager import State
 from klamm.client.transactions import BlockingTransactionBlock
@@ -369,7 +370,7 @@ def test_nothing_is_added_to_a_batch_that_is_being_made_sound(
 
 @pytest.mark.slow
 @pytest.mark.interpreted
-def test_a_fork_in_the_midst_of_a_send_leaves_the_child_no_producer_that_takes_records(cluster: FakeCluster) -> None:
+def test_a_fork_in_the_midst_of_a_send_leaves_the_child_no_core_that_takes_records(cluster: FakeCluster) -> None:
     chance = 0
     happened = True
     while happened:
@@ -382,8 +383,9 @@ def test_a_fork_in_the_midst_of_a_send_leaves_the_child_no_producer_that_takes_r
         happened = interrupt.happened
         if happened:
             with pytest.raises(IllegalStateError, match="fork"):
-                producer.send("orders", b"y", partition=0)
-        loop_thread().run(core.close(IllegalStateError("closed")))
+                core.try_send("orders", b"y", None, None, 0, None)
+        producer.close(timeout=0)
+        loop_thread().run(close_core(core, 0))
     assert chance > 5
 
 

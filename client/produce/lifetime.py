@@ -1,0 +1,147 @@
+"""Opens and closes the cores of producers, also if the program drops a producer, ends, or forks without closing it."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import logging
+import os
+import sys
+import weakref
+from contextlib import suppress
+from functools import cache
+from typing import Final, NamedTuple
+
+from ...proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
+from ..network.loop_thread import LoopThread
+from .config import ProducerConfig
+from .producer_core import ProducerCore
+
+logger = logging.getLogger(__name__)
+
+_EXIT_FLUSH_S: Final = 2.0
+"""How long a producer that was never closed may take at exit to send its remaining records."""
+_ABORT_S_MAX: Final = 5.0
+"""How long close() tries to abort an open transaction. After that, the brokers do it when the transaction times out."""
+_CLOSED_EARLY: Final = "the producer was closed before the record was acknowledged; it may or may not have been written"
+
+
+class _OpenCore(NamedTuple):
+    thread: LoopThread | None  # None for an AsyncProducer
+    finalizer: weakref.finalize[..., object]
+
+
+_open: Final[dict[ProducerCore, _OpenCore]] = {}
+_closing: Final[dict[ProducerCore, asyncio.Task[None]]] = {}  # an event loop does not keep its tasks alive
+_inherited: Final[list[ProducerCore]] = []  # to free their channels, gRPC would wait for a thread of the parent
+
+
+def open_core(producer: object, config: ProducerConfig, thread: LoopThread | None = None) -> ProducerCore:
+    """Returns a new core on the running loop. If `producer` is freed, the core sends its records and closes."""
+    for stranded in list(_open):
+        if stranded.loop.is_closed():
+            _give_up(stranded)
+    core = ProducerCore(config, is_async=thread is None)
+    finalizer = weakref.finalize(producer, _close_soon, core)
+    finalizer.atexit = False
+    _open[core] = _OpenCore(thread, finalizer)
+    if thread is not None:
+        thread.waits_for(core.lock)
+    _flush_at_end_of_child(os.getpid())
+    return core
+
+
+async def close_core(core: ProducerCore, timeout_s: float | None) -> None:
+    """Flushes for up to `timeout_s`, or aborts the open transaction, and closes the connections."""
+    core.refuse()
+    try:
+        if core.transactions is not None:
+            abort_s = _ABORT_S_MAX if timeout_s is None else min(max(0.0, timeout_s), _ABORT_S_MAX)
+            await core.transactions.close(abort_s * 1000)
+        elif timeout_s is None or timeout_s > 0:
+            await flush_core(core, timeout_s)
+    except KafkaTimeoutError:
+        logger.warning("producer_closed_with_records_under_way timeout_s=%s", timeout_s)
+    finally:
+        await core.close(IllegalStateError(_CLOSED_EARLY))
+        _forget(core)
+
+
+async def flush_core(core: ProducerCore, timeout_s: float | None) -> None:
+    """Sends all records now, and waits for their results.
+
+    :raises KafkaTimeoutError: that took too long
+    """
+    try:
+        async with asyncio.timeout(timeout_s):
+            await core.flushed()
+            await core.answered()
+    except TimeoutError:
+        raise KafkaTimeoutError(f"flush: some records were not acknowledged within {timeout_s} s") from None
+
+
+def _close_soon(core: ProducerCore) -> None:
+    """Starts to close the core of a producer that was freed. That can happen in any thread, so this must not wait."""
+
+    def begin() -> None:
+        _closing[core] = asyncio.create_task(close_core(core, None))
+
+    core.cluster.channels.user.is_closing = True
+    with suppress(RuntimeError):  # the loop is closed, so the core is left to `_give_up`
+        core.loop.call_soon_threadsafe(begin)
+
+
+def _give_up(core: ProducerCore) -> None:
+    """Reports the records of a core whose event loop will not run again."""
+    _forget(core)
+    core.failures.end_log_interval()
+    count = core.unfinished_record_count()
+    if count:
+        logger.warning("producer_not_closed records=%d: they may be lost; close it before its event loop ends", count)
+
+
+def _forget(core: ProducerCore) -> None:
+    _closing.pop(core, None)
+    entry = _open.pop(core, None)
+    if entry is not None:
+        entry.finalizer.detach()
+        if entry.thread is not None:
+            entry.thread.forget(core.lock)
+
+
+def _finish_all(*, closes: bool = True) -> None:
+    """Sends the remaining records of all producers, because the process ends."""
+    finish = close_core if closes else flush_core
+    for core, (thread, _) in _open.copy().items():
+        if thread is None:
+            _give_up(core)
+            continue
+        if closes:
+            thread.ends()
+        try:
+            thread.run(finish(core, _EXIT_FLUSH_S), 2 * _EXIT_FLUSH_S)
+        except KafkaError as error:
+            logger.warning("producer_failed_at_exit error=%s", error)
+
+
+@cache  # once in each process
+def _flush_at_end_of_child(_pid: int) -> None:
+    """Makes up for `atexit`, which the forked children of multiprocessing skip."""
+    multiprocessing = sys.modules.get("multiprocessing")
+    if multiprocessing is not None and multiprocessing.parent_process() is not None:
+        from multiprocessing.util import Finalize
+
+        # The producers stay open, because this runs before the child waits for its other threads.
+        Finalize(None, _finish_all, kwargs={"closes": False}, exitpriority=0)
+
+
+def _forget_after_fork() -> None:
+    for core in list(_open):
+        _inherited.append(core)
+        _forget(core)
+        core.forget_after_fork()
+
+
+atexit.register(_finish_all)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_forget_after_fork)
