@@ -1,15 +1,18 @@
-"""`klamm schemas register`, `check` and `diff`: the commands that take a schema from a file or a pydantic model."""
+"""`klamm schemas register`, `check` and `diff`: the commands that take a schema from a file or a Python type."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
 import typer
 
 from ..schemas import subjects
+from ..schemas.model_schema import has_open_objects
 from ..schemas.registry_client import RegistryClient, expected_shape, path_of, printable
 from ..schemas.resolver import get_version
 from ..schemas.sandbox import BlockingSandbox
@@ -24,7 +27,7 @@ from .terminal.output import Json, fail, parse_pairs, print_json, say
 _READERS: Final = {"BACKWARD": "the new schema reads old records", "FORWARD": "the old schema reads new records"}
 
 Subject = Annotated[str, typer.Argument(help="The subject, such as orders-value for the values of the topic orders.")]
-Source = Annotated[str, typer.Argument(help="A .avsc, .proto or .json file, or a pydantic model as MODULE:CLASS.")]
+Source = Annotated[str, typer.Argument(help="A .avsc, .proto or .json file, or a Python type as MODULE:CLASS.")]
 Type = Annotated[str | None, typer.Option("--type", help="avro, protobuf or json. Default: by the file's name.")]
 ProtoPaths = Annotated[
     list[Path] | None,
@@ -46,7 +49,13 @@ References = Annotated[
 ]
 
 
-def _draft(source: str, kind: str | None, folders: list[Path] | None, references: list[str] | None) -> Draft:
+def _draft(
+    source: str,
+    kind: str | None,
+    folders: list[Path] | None,
+    references: list[str] | None,
+    is_open: Callable[[], bool] = lambda: False,
+) -> Draft:
     listed = []
     for name, target in parse_pairs(references or [], "--reference"):
         subject, _, version = target.rpartition(":")
@@ -54,7 +63,7 @@ def _draft(source: str, kind: str | None, folders: list[Path] | None, references
             raise typer.BadParameter(f"{target!r} must have the form SUBJECT:VERSION", param_hint="--reference")
         listed.append(Reference(name, subject, int(version)))
     schema_type = None if kind is None else SchemaType(parse_choice(kind, list(SchemaType), "--type"))
-    options = SourceOptions(schema_type, folders or (), [each.name for each in listed])
+    options = SourceOptions(schema_type, folders or (), [each.name for each in listed], is_open)
     return Draft(read_source(source, options), tuple(listed))
 
 
@@ -74,8 +83,9 @@ def register(
 
     The .proto files that it imports are registered first, each with its path as the subject.
     """
-    draft = _draft(source, kind, folders, references)
-    done = subjects.register(required_registry(context, registry_url), subject, draft, normalize=normalize)
+    client = required_registry(context, registry_url)
+    draft = _draft(source, kind, folders, references, partial(subjects.is_open, client, subject))
+    done = subjects.register(client, subject, draft, normalize=normalize)
     if as_json:
         print_json(done[-1]._asdict() | {"imports": [each._asdict() for each in done[:-1]]})
         return
@@ -113,14 +123,15 @@ def check(
         raise typer.BadParameter("--offline cannot be used with --reference or --registry-url")
     if not offline and (compatibility or lenient):
         raise typer.BadParameter("--compatibility and --lenient require --offline; a subject has its own settings")
-    draft = _draft(source, kind, folders, references)
     with BlockingSandbox() as sandbox:
         if offline:
             level = parse_choice(compatibility or "BACKWARD", LEVELS, "--compatibility")
             old = _draft(subject, kind, folders, None).schema
+            draft = _draft(source, kind, folders, references, lambda: has_open_objects(old.text))
             verdict = subjects.compare(sandbox, draft.schema, [old], level, lenient=lenient)
         else:
             client = required_registry(context, registry_url)
+            draft = _draft(source, kind, folders, references, partial(subjects.is_open, client, subject))
             verdict = subjects.check(client, sandbox, subject, draft, strict=strict)
             if verdict.is_first:
                 note_similar_subject(client, subject)
@@ -165,7 +176,8 @@ def diff(
             if _is_version(name):
                 found = get_version(client, subject, int(name) if name.isdigit() else name)
                 return f"{subject}, version {found.version}", found.schema, found.schema.text
-            schema = subjects.complete_schema(client, subject, _draft(name, kind, folders, references))
+            draft = _draft(name, kind, folders, references, partial(subjects.is_open, client, subject))
+            schema = subjects.complete_schema(client, subject, draft)
             return name, schema, sandbox.check(schema).stored  # as a registry would print it
 
         (old_name, old, old_text), (new_name, new, new_text) = map(side, _sides(client, subject, first, second))

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from .registry_client import RegistryClient, RegistryError
 from .resolver import Resolver, get_version
 from .sandbox import BlockingSandbox, Encoded, Job
 from .schema import Schema
-from .sources import SourceOptions, read_source
-from .subjects import Draft, register
+from .sources import LATEST, SourceOptions, read_source
+from .subjects import Draft, is_open, register
 from .wire_format import frame
-
-LATEST: Final = "latest"
 
 
 class Encoder(NamedTuple):
@@ -53,6 +51,6 @@ def choose_schema(client: RegistryClient, subject: str, choice: str | None) -> C
         return ChosenSchema(latest.id, latest.schema)
     if choice.isascii() and choice.isdigit():
         return ChosenSchema(int(choice), Resolver(client).schema(int(choice), subject))
-    schema = read_source(choice, SourceOptions())
+    schema = read_source(choice, SourceOptions(is_open=lambda: is_open(client, subject)))
     done = register(client, subject, Draft(schema))
     return ChosenSchema(done[-1].id, schema, tuple(warning for each in done for warning in each.warnings))

@@ -172,9 +172,13 @@ class Resolver:
 
     def _look_up(self, schema_id: SchemaId, subject: str | None) -> Schema:
         path = path_of("schemas", "ids" if isinstance(schema_id, int) else "guids", schema_id)
-        document = self._client.find(path, subject=subject)
-        if document is None:
-            raise RegistryError(f"the registry has no schema {schema_id}", 404, 40403)
+        try:
+            document = self._client.get(path, subject=subject)
+        except RegistryError as error:
+            if error.status != 404:
+                raise
+            # The code tells a registry's own answer from that of a proxy, or of a server at a wrong URL.
+            raise RegistryError(f"the registry has no schema {schema_id}", 404, error.code) from None
         references = references_in(document)
         context = self._context(path, schema_id, subject) if references else ""
         imports = get_imports(self._client, references, context, serialized=True)

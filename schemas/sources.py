@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import base64
 import importlib
 import json
+import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
+from .model_schema import BUILT_IN_FOLDERS, schema_of_model
 from .schema import Import, InvalidSchemaError, Schema, SchemaType
 
 _TYPES: Final = {".avsc": SchemaType.AVRO, ".proto": SchemaType.PROTOBUF, ".json": SchemaType.JSON}
 _MODEL: Final = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*")
-_BUILT_IN: Final = ("google/protobuf/", "google/type/", "confluent/")
-"""Every registry has these files."""
+LATEST: Final = "latest"
+_OF_JSON_SCHEMA: Final = frozenset({"$schema", "$ref", "$defs", "properties", "oneOf", "anyOf", "allOf", "enum"})
+_TYPES_OF_JSON_SCHEMA: Final = ("object", "integer", "number")
+_DESCRIPTOR: Final = re.compile(r"[A-Za-z0-9+/]+={0,2}")
 _IMPORT: Final = re.compile(
     r"""//[^\n]*|/\*.*?\*/|\bimport\s*(?:public\s*|weak\s*)?["']([^"'\n]*)["']|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'""",
     re.DOTALL,
@@ -32,17 +37,19 @@ class SourceOptions(NamedTuple):
     """Where imports are. Without any, beside the file and in the current folder."""
     provided: Sequence[str] = ()
     """Imports that come from a registry instead."""
+    is_open: Callable[[], bool] = lambda: False
+    """Called only for a model: whether its subject has an open JSON Schema."""
 
 
 def read_source(source: str, options: SourceOptions) -> Schema:
-    """Reads a file, with the .proto files that it imports, or the JSON Schema of a pydantic model `module:Class`.
+    """Reads a file, with the .proto files that it imports, or the schema of a type `module:Class`.
 
     :raises InvalidSchemaError: its format is unknown, or an import or the model cannot be found
     :raises OSError: a file cannot be read
     """
     path = Path(source)
     if _MODEL.fullmatch(source) and not path.exists():
-        return Schema(SchemaType.JSON, _model_schema(source))
+        return _model_schema(source, is_open=options.is_open())
     text = path.read_text(encoding="utf-8-sig")
     schema_type = options.type or _TYPES.get(path.suffix.lower())
     if schema_type is None:
@@ -57,9 +64,21 @@ def read_source(source: str, options: SourceOptions) -> Schema:
 
 
 def imported_names(text: str) -> list[str]:
-    """The files that a .proto file imports itself, apart from those that are built in."""
-    names = (found[1] for found in _IMPORT.finditer(text) if found[1] is not None)
-    return [name for name in dict.fromkeys(names) if not name.startswith(_BUILT_IN)]
+    """The files that a .proto file or its descriptor imports itself, apart from those that are built in."""
+    names = _imports_of_descriptor(text) or [found[1] for found in _IMPORT.finditer(text) if found[1] is not None]
+    return [name for name in dict.fromkeys(names) if not name.startswith(BUILT_IN_FOLDERS)]
+
+
+def _imports_of_descriptor(text: str) -> list[str]:
+    if not _DESCRIPTOR.fullmatch(text):
+        return []
+    from google.protobuf.descriptor_pb2 import FileDescriptorProto
+    from google.protobuf.message import DecodeError
+
+    try:
+        return list(FileDescriptorProto.FromString(base64.b64decode(text)).dependency)
+    except (ValueError, DecodeError):
+        return []  # the registry will say what is wrong with it
 
 
 def _read_imports(text: str, folders: Sequence[Path], provided: Sequence[str]) -> tuple[Import, ...]:
@@ -88,16 +107,46 @@ def _find(name: str, folders: Sequence[Path]) -> Path:
     raise InvalidSchemaError(f"the import {name!r} is not in {searched}; name its folder with --proto-path")
 
 
-def _model_schema(source: str) -> str:
+def _model_schema(source: str, *, is_open: bool) -> Schema:
+    from ..client.serialization.models import model_of
+
     module, _, name = source.partition(":")
     folder = str(Path.cwd())
     sys.path.insert(0, folder)  # as uvicorn and gunicorn do
     try:
-        model = getattr(importlib.import_module(module), name)
-        if not hasattr(model, "model_json_schema"):
-            raise TypeError("it is not a pydantic 2 model")
-        return json.dumps(model.model_json_schema())
+        model = model_of(getattr(importlib.import_module(module), name))
+        return schema_of_model(model, is_open=is_open)
     except Exception as error:  # the user's module can raise anything
         raise InvalidSchemaError(f"{source} cannot be loaded: {type(error).__name__}: {error}") from error
     finally:
         sys.path.remove(folder)
+
+
+def schema_of(source: object, schema_type: str | None = None) -> Schema:
+    """Reads a schema that a program gives as a dict, a text or the Path of a file.
+
+    :raises TypeError: it is none of these
+    :raises ValueError: there is no such `schema_type`
+    """
+    if isinstance(source, os.PathLike):
+        source = Path(source).read_text(encoding="utf-8")
+    if not isinstance(source, str | Mapping):
+        raise TypeError(f'a schema is a dict, a text, the Path of a file, or "{LATEST}", not {source!r}')
+    text = source if isinstance(source, str) else json.dumps(dict(source))
+    if schema_type is not None and schema_type.upper() not in SchemaType.__members__:
+        raise ValueError(f"schema_type must be one of {', '.join(SchemaType)}, not {schema_type!r}")
+    return Schema(_type_of(text) if schema_type is None else SchemaType(schema_type.upper()), text)
+
+
+def _type_of(text: str) -> SchemaType:
+    """Guesses the type of a schema. One that could be Avro or JSON Schema, such as {"type": "string"}, is Avro, as in a
+    registry.
+    """
+    try:
+        document = json.loads(text)
+    except ValueError:
+        return SchemaType.AVRO if text.lstrip().startswith(("{", "[")) else SchemaType.PROTOBUF
+    if not isinstance(document, dict) or "fields" in document:
+        return SchemaType.AVRO
+    is_json = document.keys() & _OF_JSON_SCHEMA or document.get("type") in _TYPES_OF_JSON_SCHEMA
+    return SchemaType.JSON if is_json else SchemaType.AVRO

@@ -7,12 +7,14 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from .model_schema import has_open_objects, schema_of_model
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
 from .resolver import context_of, get_imports, get_version, is_in_context_of
 from .schema import Reference, Schema, SchemaType, directions_of
 from .sources import imported_names
 
 if TYPE_CHECKING:
+    from ..client.serialization.models.model import Model
     from .sandbox import BlockingSandbox
 
 _TRANSITIVE: Final = "_TRANSITIVE"
@@ -99,6 +101,25 @@ def register(client: RegistryClient, subject: str, draft: Draft, *, normalize: b
     return [*done, _register(client, subject, _main_body(draft, known), normalize)]
 
 
+def register_model(client: RegistryClient, subject: str, model: Model) -> int:
+    """Registers the schema of a Python type, and returns its id."""
+    schema = schema_of_model(model, is_open=is_open(client, subject))
+    try:
+        return register(client, subject, Draft(schema))[-1].id
+    except RegistryError as error:
+        if error.status != 409 or schema.type is not SchemaType.JSON:
+            raise
+        advice = f"To let a model gain and lose optional fields, run `klamm schemas config {subject} --lenient`."
+        raise RegistryError(f"{error}\n{advice}", error.status, error.code) from None
+
+
+def is_open(client: RegistryClient, subject: str) -> bool:
+    """Returns True if the latest version is a JSON Schema with open objects."""
+    with expected_shape():
+        latest = client.find(path_of("subjects", subject, "versions", "latest"))
+        return latest is not None and latest.get("schemaType") == SchemaType.JSON and has_open_objects(latest["schema"])
+
+
 def _register(client: RegistryClient, subject: str, body: dict[str, Any], normalize: bool) -> Registered:
     try:
         with expected_shape():
@@ -131,7 +152,7 @@ def _body(schema_type: SchemaType, text: str, references: Sequence[Reference]) -
 
 
 def _import_body(text: str, known: Mapping[str, Reference]) -> dict[str, Any]:
-    return _body(SchemaType.PROTOBUF, text, [known[name] for name in imported_names(text)])
+    return _body(SchemaType.PROTOBUF, text, [known[name] for name in imported_names(text) if name in known])
 
 
 def _main_body(draft: Draft, known: Mapping[str, Reference]) -> dict[str, Any]:

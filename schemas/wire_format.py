@@ -45,6 +45,8 @@ def unframe(content: bytes | None, headers: Sequence[tuple[str, bytes | None]], 
     """Returns None if a key or value names no schema. The last header counts, and comes before a prefix."""
     if content is None:
         return None
+    if not headers:
+        return _with_id(content, b"")
     name = header_name(part)
     header = next((value for each, value in reversed(headers) if each == name), None) or b""
     if len(header) >= _GUID_END and header[0] == 1:

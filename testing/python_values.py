@@ -8,7 +8,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 from collections.abc import Mapping
-from datetime import date, time
+from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
 from typing import Any
@@ -26,12 +26,16 @@ def is_message(value: Any) -> bool:
 
 
 def plain(value: Any, *, as_json: bool = False) -> Any:
-    """Replaces dataclasses and pydantic models by dicts, and members of enums by their values, at every depth.
+    """Replaces dataclasses, Structs and pydantic models by dicts, and members of enums by their values, at every depth.
 
     With `as_json`, times become ISO 8601, bytes become Base64, and a Decimal or UUID becomes its text.
     """
     if is_model(value):
         value = value.model_dump(mode="json" if as_json else "python", by_alias=True)
+    elif hasattr(type(value), "__struct_fields__"):
+        import msgspec
+
+        value = msgspec.to_builtins(value, builtin_types=(bytes, bytearray, date, datetime, time, Decimal, UUID))
     elif dataclasses.is_dataclass(value) and not isinstance(value, type):
         value = {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
     match value:

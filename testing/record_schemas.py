@@ -5,16 +5,15 @@ The schemas are the test's own, so the codecs run in its process and not in a sa
 
 from __future__ import annotations
 
-import base64
-import json
 import os
 from collections.abc import Callable, Mapping
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
+from types import UnionType
+from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..schemas.formats import Codec, format_of
 from ..schemas.schema import InvalidRecordError, Schema, SchemaType
+from ..schemas.sources import LATEST, schema_of
 from ..schemas.wire_format import Part, frame, subject_of, unframe
 from .kit_registry import KitRegistry
 from .python_values import is_message, plain
@@ -24,10 +23,7 @@ if TYPE_CHECKING:
     from ..schemas.registry_client import RegistryClient
     from ..schemas.resolver import Resolver
 
-SchemaSource: TypeAlias = str | Mapping[str, Any] | os.PathLike[str] | type
-LATEST: Final = "latest"
-_OF_JSON_SCHEMA: Final = frozenset({"$schema", "$ref", "$defs", "properties", "oneOf", "anyOf", "allOf", "enum"})
-_TYPES_OF_JSON_SCHEMA: Final = ("object", "integer", "number")
+SchemaSource: TypeAlias = str | Mapping[str, Any] | os.PathLike[str] | type | UnionType
 
 
 class RecordSchemas:
@@ -44,12 +40,19 @@ class RecordSchemas:
         """Registers a schema, or for "latest" gets it. :raises ValueError: the registry refuses that"""
         __tracebackhide__ = True
         check_registry_extra()  # first, because these imports need it
+        from ..client.serialization.models import model_of
         from ..schemas.registry_client import RegistryError, path_of
-        from ..schemas.resolver import get_version
+        from ..schemas.resolver import Resolver, get_version
+        from ..schemas.subjects import register_model
+        from ..schemas.typed.codecs import encoder
 
+        model = None if isinstance(source, str | Mapping | os.PathLike) else model_of(source)
         try:
             client = self._client()
-            if source == LATEST:
+            if model is not None:
+                schema_id = register_model(client, subject, model)
+                schema = Resolver(client).schema(schema_id, subject)
+            elif source == LATEST:
                 version = get_version(client, subject)
                 schema_id, schema = version.id, version.schema
             else:
@@ -58,11 +61,13 @@ class RecordSchemas:
                 schema_id = client.request("POST", path_of("subjects", subject, "versions"), body)["id"]
         except RegistryError as error:
             raise ValueError(f"the schema of {subject} cannot be used: {error}") from None
-        if isinstance(source, type):
-            message = message or cast(Any, source).DESCRIPTOR.full_name
+        if model is not None and schema.type is SchemaType.PROTOBUF:
+            message = message or cast(Any, model.classes[0]).DESCRIPTOR.full_name
         self._codec(schema, message)  # a wrong `message` is an error even if there are no values
 
         def encode(value: Any) -> bytes:
+            if model is not None and schema.type is SchemaType.JSON and isinstance(value, model.classes):
+                return frame(schema_id, encoder(model, schema)(value))
             codec = self._codec(schema, value.DESCRIPTOR.full_name if is_message(value) else message)
             return frame(schema_id, codec.encode_python(plain(value, as_json=schema.type == SchemaType.JSON)))
 
@@ -104,33 +109,3 @@ class RecordSchemas:
         if (schema, message) not in self._codecs:
             self._codecs[schema, message] = format_of(schema.type).codec(schema, message)
         return self._codecs[schema, message]
-
-
-def schema_of(source: SchemaSource, schema_type: str | None = None) -> Schema:
-    """Reads a schema as a test gives it. :raises ValueError, TypeError: it cannot be one, or there is no such type"""
-    if isinstance(source, type) and hasattr(source, "DESCRIPTOR"):
-        return Schema(SchemaType.PROTOBUF, base64.b64encode(source.DESCRIPTOR.file.serialized_pb).decode())
-    if isinstance(source, os.PathLike):
-        source = Path(source).read_text(encoding="utf-8")
-    if not isinstance(source, str | Mapping):
-        raise TypeError(
-            f'a schema is a dict, a text, the Path of a file, a Protobuf class or "{LATEST}", not {source!r}'
-        )
-    text = source if isinstance(source, str) else json.dumps(dict(source))
-    if schema_type is not None and schema_type.upper() not in SchemaType.__members__:
-        raise ValueError(f"schema_type must be one of {', '.join(SchemaType)}, not {schema_type!r}")
-    return Schema(_type_of(text) if schema_type is None else SchemaType(schema_type.upper()), text)
-
-
-def _type_of(text: str) -> SchemaType:
-    """Guesses the type of a schema. One that could be Avro or JSON Schema, such as {"type": "string"}, is Avro, as in a
-    registry.
-    """
-    try:
-        document = json.loads(text)
-    except ValueError:
-        return SchemaType.AVRO if text.lstrip().startswith(("{", "[")) else SchemaType.PROTOBUF
-    if not isinstance(document, dict) or "fields" in document:
-        return SchemaType.AVRO
-    is_json = document.keys() & _OF_JSON_SCHEMA or document.get("type") in _TYPES_OF_JSON_SCHEMA
-    return SchemaType.JSON if is_json else SchemaType.AVRO

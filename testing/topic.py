@@ -69,7 +69,7 @@ class Topic:
         go to the partitions in turn. With `aborted`, they are written in an aborted transaction.
 
         With `schema`, values are encoded as a serializer would, except bytes and None. It is a dict, a text, the Path
-        of a file or a Protobuf class, and is registered as TOPIC-value; "latest" takes the one that is registered.
+        of a file or a `value_type`, and is registered as TOPIC-value; "latest" takes the one that is registered.
         `key_schema` does the same for keys. `schema_type` is "AVRO", "PROTOBUF" or "JSON"; by default, the schema shows
         it. `message` names the Protobuf message of dicts, if it is not the first. docs/testing/schemas.md lists the
         Python types of each format.

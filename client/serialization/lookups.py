@@ -31,7 +31,7 @@ class Lookups(dict[_Key, _Result]):
     async def in_thread(self, key: _Key) -> _Result:
         """Returns an entry without blocking the event loop.
 
-        Callers share one look-up, and continue in the order in which they came. It goes on if they are cancelled.
+        Callers share one look-up, which goes on if they are cancelled.
         """
         running = self._running.get(key)
         if running is None and key in self:

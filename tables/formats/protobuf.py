@@ -8,7 +8,6 @@ does its work.
 
 from __future__ import annotations
 
-import base64
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -19,10 +18,11 @@ from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import Error as ProtobufError
 
+from ...schemas.model_schema import schema_of_file
 from ...schemas.protobuf.descriptors import Field, is_repeated, messages_of
 from ...schemas.protobuf.files import load
 from ...schemas.protobuf.records import MessageCodec, message_names
-from ...schemas.schema import Import, InvalidRecordError, InvalidSchemaError, Schema, SchemaType
+from ...schemas.schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
 from . import Columns
 from .casts import LISTS, family, require, unpacked
 from .protobuf_types import FIELDS_MAX, OWN_TYPES, TIMES, Builder
@@ -184,16 +184,7 @@ def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
 
 def schema_of_message(message_class: Any) -> tuple[Schema, Sequence[int]]:
     """Returns the schema of a generated class, and the indexes of its message."""
-    texts: dict[str, str] = {}
-
-    def add(file: Any) -> None:
-        if file.name not in texts:
-            for each in file.dependencies:
-                add(each)
-            texts[file.name] = base64.b64encode(file.serialized_pb).decode()
-
     message = message_class.DESCRIPTOR
-    add(message.file)
-    schema = Schema(SchemaType.PROTOBUF, texts.pop(message.file.name), tuple(map(Import._make, texts.items())))
+    schema = schema_of_file(message.file)
     file = FileDescriptorProto.FromString(message.file.serialized_pb)
     return schema, next(indexes for name, indexes, _ in messages_of(file) if name == message.full_name)

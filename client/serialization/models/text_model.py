@@ -19,8 +19,13 @@ class TextModel(DataModel):
         super().__init__(annotation)
         self._class: Any = self.classes[0]
         self.encode = bytes if self._class is bytes else _encode
-        self.decode = bytes if self._class is bytes else lambda data: self._class(data.decode())
+        self.decode = bytes if self._class is bytes else self._from_text
         self.from_json = lambda data: self.from_python(json.loads(data))
+
+    def _from_text(self, data: bytes) -> Any:
+        if data.startswith(b"\0"):  # a schema id would pass for text, and become a part of the string
+            raise ValueError("text must not begin with a zero byte, which announces a schema id")
+        return self._class(data.decode())
 
     def checked_json_encoder(self) -> Callable[[Any], bytes]:
         return lambda value: json.dumps(str(value) if isinstance(value, UUID) else value).encode()

@@ -19,9 +19,10 @@ from klamm.deploy.machine import registry_extra
 from klamm.deploy.machine.errors import DeployError
 from klamm.schemas.formats import Codec, format_of
 from klamm.schemas.schema import InvalidRecordError
+from klamm.schemas.sources import schema_of
 from klamm.testing.python_values import plain
 from klamm.testing.record import Record, seeds, to_bytes
-from klamm.testing.record_schemas import RecordSchemas, schema_of
+from klamm.testing.record_schemas import RecordSchemas
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 6000, tzinfo=timezone(timedelta(hours=2)))
 ID = UUID(int=7)

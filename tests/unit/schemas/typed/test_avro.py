@@ -1,0 +1,132 @@
+"""Typed events in Avro: a value comes back equal, or is refused."""
+
+import json
+from dataclasses import make_dataclass
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from enum import Enum, IntEnum
+from typing import Any, Literal
+
+import msgspec
+import pytest
+from harness.typed_events import avro_record
+from klamm.client.serialization.models import model_of
+from klamm.schemas.schema import InvalidRecordError, Schema, SchemaType
+from klamm.schemas.typed.codecs import decoder, encoder
+from pydantic import BaseModel, Field, create_model
+
+NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
+MILLIS = {"type": "long", "logicalType": "timestamp-millis"}
+LOCAL_MILLIS = {"type": "long", "logicalType": "local-timestamp-millis"}
+PRICE = {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}
+Color = Enum("Color", {"RED": "red"})
+Level = IntEnum("Level", "LOW")
+Line = make_dataclass("Line", [("count", int), ("note", str, "")])
+each_library = pytest.mark.parametrize(
+    "make_type",
+    [
+        lambda annotation: create_model("Event", __config__={"strict": True}, field=(annotation, ...)),
+        lambda annotation: make_dataclass("Event", [("field", annotation)]),
+    ],
+    ids=["pydantic", "msgspec"],
+)
+
+
+class Paid(BaseModel):
+    kind: Literal["paid"] = "paid"
+
+
+class Refund(BaseModel):
+    kind: Literal["refund"] = "refund"
+
+
+def avro(document: Any) -> Schema:
+    return Schema(SchemaType.AVRO, json.dumps(document))
+
+
+def encode(value: Any, annotation: Any, document: Any) -> bytes:
+    return encoder(model_of(annotation), avro(document))(value)
+
+
+def decode(data: bytes, annotation: Any, document: Any) -> Any:
+    return decoder(model_of(annotation), avro(document), None)(data)
+
+
+@each_library
+@pytest.mark.parametrize(
+    ("annotation", "content", "avro_type"),
+    [
+        (datetime, NOON, MILLIS),
+        (datetime, NOON.replace(tzinfo=None), LOCAL_MILLIS),
+        (datetime | None, NOON, ["null", "string"]),
+        (date, NOON.date(), {"type": "int", "logicalType": "date"}),
+        (Decimal, Decimal("1.234"), "string"),
+        (float, float("inf"), "double"),
+        (bytes, b"\xff", "bytes"),
+        (Color, Color.RED, {"type": "enum", "name": "Color", "symbols": ["red"]}),
+        (Level, Level.LOW, "int"),
+        (set[int], {1, 2}, {"type": "array", "items": "int"}),
+        (dict[int, Color], {1: Color.RED}, {"type": "map", "values": "string"}),
+        (tuple[str, str] | int, ("int", "b"), ["int", {"type": "array", "items": "string"}]),
+        (dict[str, int] | int, {"a": 1}, ["int", {"type": "map", "values": "int"}]),
+        (int | str, 2**40, ["int", "string", "long"]),
+    ],
+)
+def test_fields_come_back_equal(make_type: Any, annotation: Any, content: Any, avro_type: Any) -> None:
+    event = make_type(annotation)
+    schema = avro_record("Event", field=avro_type)
+    assert decode(encode(event(field=content), event, schema), event, schema) == event(field=content)
+
+
+@each_library
+@pytest.mark.parametrize(
+    ("content", "avro_type"),
+    [
+        (NOON.replace(tzinfo=None), MILLIS),
+        (NOON.replace(microsecond=1), MILLIS),
+        (NOON, LOCAL_MILLIS),
+        (NOON, {"type": "int", "logicalType": "date"}),
+        (Decimal("1.234"), PRICE),
+        (Decimal("0.1234567890123456789"), "double"),
+        (0.1, "float"),
+        (1.5, "long"),
+        (2**40, "int"),
+        (2**53 + 1, "double"),
+        (2, "boolean"),
+        (Line(1, "not in the schema"), avro_record("Line", count="int")),
+    ],
+)
+def test_a_value_that_would_change_is_refused(make_type: Any, content: Any, avro_type: Any) -> None:
+    event = make_type(type(content))
+    with pytest.raises(ValueError, match=r"Event\.field"):
+        encode(event(field=content), event, avro_record("Event", field=avro_type))
+
+
+def test_the_class_chooses_among_records_with_the_same_fields() -> None:
+    union = [avro_record("shop.Paid", kind="string"), avro_record("shop.Refund", kind="string")]
+    second_branch = b"\2\x0crefund"
+    assert encode(Refund(), Paid | Refund, union) == second_branch
+
+    day = create_model("Day", all_events=(list[Paid | Refund], Field(alias="events")))
+    schema = avro_record("Day", events={"type": "array", "items": union})
+    assert encode(day(events=[Refund()]), day, schema) == b"\2" + second_branch + b"\0"
+
+    paid, refund = (msgspec.defstruct(name, [], tag=str.lower, tag_field="kind") for name in ("Paid", "Refund"))
+    assert encode(refund(), paid | refund, union) == second_branch
+
+    with pytest.raises(InvalidRecordError, match="name"):
+        encode(Refund(), Refund, [avro_record("One", kind="string"), avro_record("Other", kind="string")])
+
+
+@pytest.mark.parametrize(
+    ("schema", "data"),
+    [
+        ("int", b"\2\2"),
+        ({"type": "array", "items": "null"}, b"\x80\x80\x40\0"),
+        (avro_record("Node", next=["null", "Node"]), b"\2" * 2000 + b"\0"),
+    ],
+    ids=["more bytes", "many empty items", "deep nesting"],
+)
+def test_records_have_limits(schema: Any, data: bytes) -> None:
+    with pytest.raises(InvalidRecordError):
+        decode(data, Any, schema)
