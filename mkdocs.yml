@@ -76,6 +76,7 @@ nav:
       - Use a cluster:
           - use/command-line.md
           - use/profiles.md
+          - use/typed-events.md
           - use/schemas.md
           - use/dataframes.md
           - use/console.md

@@ -78,6 +78,14 @@ SECTIONS: Final = {
         ),
         ApiPage("sdk/job", "Job", "A job and its outcome.", "Job -__init__, Receipt -__init__, LostJob"),
     ],
+    "typed events": [
+        ApiPage(
+            "sdk/registry",
+            "Registry",
+            "A schema registry for typed events.",
+            "klamm.schemas.Registry -reader -writer",
+        ),
+    ],
     "admin": [
         ApiPage("sdk/admin", "Admin", "Connects to a cluster, to manage it.", "Admin, CommonArguments"),
         ApiPage("sdk/async-admin", "AsyncAdmin", "The admin client for asyncio.", "AsyncAdmin"),

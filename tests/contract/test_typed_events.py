@@ -5,6 +5,7 @@ import json
 import threading
 from collections.abc import Iterator
 from dataclasses import make_dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from google.protobuf.message_factory import GetMessageClass
+from harness.samples import run_python, sample
 from harness.serialization import raw_record, read, read_async, write
 from harness.typed_events import (
     AVRO_CONTENT,
@@ -237,9 +239,29 @@ def test_a_delayed_job_has_the_schema_of_its_own_topic(klamm: Kit, confluent: Sc
     assert confluent.get_subjects() == ["orders-value"]
 
 
+def test_the_guide_runs_without_confluent_kafka_and_the_packages_of_the_server(klamm: Kit, tmp_path: Path) -> None:
+    klamm.topic("mixed", partitions=1).seed([b"?", {"item": "salt"}])
+    absent = ["confluent_kafka", "jsonschema", "referencing", "grpc_tools", "cachetools", "starlette", "httpx"]
+    program = [
+        f"import sys; sys.modules.update(dict.fromkeys({absent}))",
+        sample("typed-first"),
+        sample("typed-bad-record"),
+        sample("typed-registry", {"http://localhost:8081": klamm.registry_url}),
+        sample("typed-avro"),
+        "with Consumer('mixed', value_type=Order, auto_offset_reset='earliest') as consumer:",
+        "    print(next_order(consumer).item)",
+        "from klamm.proto.records_pb2 import Header",
+        "with Producer(value_type=Header, registry=registry) as producer:",
+        "    producer.send('messages', Header(key='oil'))",
+    ]
+    assert run_python("\n".join(program), tmp_path).splitlines() == ["tea", "milk", "skipping b'?'", "salt"]
+    assert klamm.topic("shop-orders").records()[0].decoded == {"item": "rice", "count": 2}
+    assert klamm.topic("messages").records()[0].decoded == {"key": "oil"}
+
+
 @pytest.mark.full
 @pytest.mark.klamm(secure=True, brokers=1)
-def test_a_registry_with_tls_and_a_login(klamm: Kit, monkeypatch: pytest.MonkeyPatch, tmp_path: Any) -> None:
+def test_a_registry_with_tls_and_a_login(klamm: Kit, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     login = klamm.client_settings("klamm", "admin")
     user = {"user": login["sasl_plain_username"], "ssl_cafile": login["ssl_cafile"]}
     monkeypatch.delenv("KLAMM_CLIENT_CONFIG", raising=False)

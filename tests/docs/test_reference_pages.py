@@ -47,7 +47,12 @@ def test_the_sdk_needs_no_import_from_an_inner_module() -> None:
     paths = [
         path for each in REFERENCE["API_PAGES"] if each.path.startswith("sdk/") for path in REFERENCE["names_on"](each)
     ]
-    assert {path.rpartition(".")[0] for path in paths} == {"klamm.client", "klamm.client.Admin", "klamm.client.tracing"}
+    assert {path.rpartition(".")[0] for path in paths} == {
+        "klamm.client",
+        "klamm.client.Admin",
+        "klamm.client.tracing",
+        "klamm.schemas",
+    }
     errors = REFERENCE["error_classes"]()
     assert [getattr(klamm.client.errors, error.__name__) for error in errors] == errors
 

@@ -61,6 +61,14 @@ def test_a_schema_evolves_and_a_field_without_a_default_is_refused(klamm: Kit) -
     assert read == ["read {'item': 'lamp', 'quantity': 1}", "read {'item': 'chair', 'quantity': 4}"]
 
 
+def test_typed_events_of_two_versions_are_read_past_a_bad_record(klamm: Kit) -> None:
+    assert run(example("typed_events.py")) == [
+        "Ada pays 19.90 for 1 x lamp",
+        "skipped b'one desk, please' at offset 1",
+        "Ada pays 180.00 for 4 x chair",
+    ]
+
+
 def test_a_frame_is_written_scanned_queried_and_drawn(
     klamm: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,6 +18,7 @@ from google.protobuf.duration_pb2 import Duration
 from klamm.deploy.machine import registry_extra
 from klamm.deploy.machine.errors import DeployError
 from klamm.schemas.formats import Codec, format_of
+from klamm.schemas.model_schema import schema_of_file
 from klamm.schemas.schema import InvalidRecordError
 from klamm.schemas.sources import schema_of
 from klamm.testing.python_values import plain
@@ -32,7 +33,7 @@ PRICE = {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}
 
 
 def codec_of(schema: Any) -> Codec:
-    parsed = schema_of(schema)
+    parsed = schema_of_file(schema.DESCRIPTOR.file) if isinstance(schema, type) else schema_of(schema)
     return format_of(parsed.type).codec(parsed)
 
 
