@@ -107,6 +107,7 @@ MODULES = (
     "broker/shares/state_writer",
     "broker/shares/stored_state",
     "client/consume/batch_readers",
+    "client/consume/record_loop",
     "client/consumer_record",
     "client/produce/accumulator",
     "client/produce/delivery_future",

@@ -3,28 +3,40 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import math
-import time
-from collections.abc import AsyncIterator, Awaitable, Collection, Mapping
+import sys
+import weakref
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator, Mapping
+from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Self, Unpack
+from typing import Any, Generic, Self, TypeVar, Unpack
 
+from ..proto.errors import ConsumerStoppedError, IllegalStateError
 from ..proto.identifiers import TopicPartition
+from ..transport.real_time import monotonic_s
 from .arguments import ConsumerArguments
+from .consume.async_membership import AsyncMembership, drive
+from .consume.callers import Caller
 from .consume.config import consumer_config
-from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
-from .consume.consumer_core import ConsumerCore, Polled, Taken
-from .consume.group.consumer_group import ConsumerGroup
+from .consume.consumer_base import JOIN_WAIT_MS, ConsumerBase, abandon, checked_times, known, make_core
+from .consume.consumer_core import ConsumerCore
+from .consume.fetched_records import Only, Polled
+from .consume.group.offset_messages import checked_partition
 from .consume.group.offsets import CommitCallback
-from .consume.group.rebalance import OnLoop, Steps
+from .consume.group.rebalance import Steps
+from .consume.subscription import Subscription
 from .consumer_record import K, V
-from .network.cluster_client import NEVER_CONNECTED
 from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
+
+Result = TypeVar("Result")
+Read = Coroutine[Any, Any, Result]
+_Task = asyncio.Task[Any] | None
 
 
 class AsyncConsumer(ConsumerBase, Generic[V, K]):
     """A consumer for asyncio. It can be created anywhere, and is started and used on one event loop.
+
+    Several tasks can share it. Each record goes to one of them, and automatic commits wait until that task reads again.
 
     Example:
 
@@ -42,103 +54,144 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments[V, K]]) -> None:
         """:raises KafkaConfigurationError: names the argument that is not valid"""
         self._config = consumer_config(arguments)
-        self._topics = topics
         self._core: ConsumerCore | None = None
-        self._ready: asyncio.Event | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
+        if topics:
+            self.subscribe(topics)
 
     async def start(self) -> None:
-        """Starts the consumer on the running event loop.
+        """Starts the consumer on the running event loop. A stopped consumer can be started again.
 
-        :raises WrongPortError: the bootstrap servers are addresses for Kafka clients
+        It waits for up to 10 seconds until the consumer has its partitions and knows where to begin. If that takes
+        longer, or if no broker responds, it continues in the background.
+
+        :raises WrongPortError: the bootstrap servers are not Klamm's
         :raises SaslAuthenticationFailedError: user or password are wrong
+        :raises KafkaError: the group refuses the consumer, or its listener failed
         """
-        if self._core is None:
-            self._ready = asyncio.Event()
-            self._loop = asyncio.get_running_loop()
-            self._core = await make_core(self._config, self._ready.set)
-            try:
-                await self._core.begin(self._topics)
-            except NEVER_CONNECTED:
-                await self.close(autocommit=False, timeout_ms=0)
-                raise
-
-    async def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
-        """Like `Consumer.poll`."""
-        return await self._take(timeout_ms, max_records, {})
-
-    async def _take(self, timeout_ms: float, max_records: int | None, taken: Taken) -> Polled:
-        core = self._of_core()
-        self._check_assigned(core)
-        records_max = self._records_max(max_records)
-        group = core.group
-        self._poll_begins()
+        if self._core is not None and not self._core.is_closing:
+            return
+        changed = asyncio.Event()
+        core = self._core = await make_core(self._config, changed.set)
+        membership = self._membership = AsyncMembership(core, changed)
+        self._forgotten = weakref.finalize(self, abandon, core)
+        self._forgotten.atexit = False  # its event loop has ended by then
+        core.change(self._subscription)
+        if core.group is not None:
+            membership.join_in_background(core.group)
         try:
-            if group is None:
-                polled = await self._poll(core, None, timeout_ms, records_max, taken)
-            else:
-                group.poll_begins()
-                try:
-                    polled = await self._poll(core, group, timeout_ms, records_max, taken)
-                finally:
-                    group.poll_ends()
-            self._poll_ends(polled)
-            return polled
+            if await core.connect():
+                await membership.wait_for_partitions(self._caller(core), JOIN_WAIT_MS)
         except BaseException:
-            core.take_back(taken)
-            self._poll_ends({})
+            await self.close(autocommit=False, timeout_ms=0)
             raise
 
-    async def _poll(
-        self, core: ConsumerCore, group: ConsumerGroup | None, timeout_ms: float, records_max: int, taken: Taken
-    ) -> Polled:
-        assert self._ready is not None
-        deadline = time.monotonic() + timeout_ms / 1000
-        while True:
-            self._ready.clear()
-            self._check_wakeup(core)
-            if group is not None:
-                if group.has_work:
-                    await self._drive(group.poll_steps())
-                if offsets := group.due_auto_commit():
-                    group.offsets.auto_commit(offsets)
-            polled = core.take(records_max, taken)
-            if core.awaits_deserializers and polled:
-                polled = await core.deserialized_async(polled, taken)
-            remaining = deadline - time.monotonic()
-            if polled:
-                return polled
-            if remaining <= 0:
-                await asyncio.sleep(0)  # otherwise, `while True: await consumer.poll()` would block the event loop
-                return polled
-            if not core.has_data and (group is None or not group.has_work):
-                due = None if group is None else group.auto_commit_due_in_s()
-                try:
-                    async with asyncio.timeout(remaining if due is None else min(remaining, due)):
-                        await self._ready.wait()
-                except TimeoutError:
-                    continue
+    def _caller(self, core: ConsumerCore) -> Caller:
+        return core.callers.of(_calling_task())
 
-    def _on_wakeup(self) -> None:
-        assert self._ready is not None and self._loop is not None
-        self._loop.call_soon_threadsafe(self._ready.set)
+    def _change(self, subscription: Subscription) -> None:
+        self._subscription = subscription
+        core = self._core
+        if core is not None and not core.is_closing:
+            if not subscription.is_automatic:
+                core.callers.finish(self._caller(core))
+            core.change(subscription)
+
+    # The reads are plain methods that return a coroutine, so that they know which task will work on the records.
+    # `wait_for` and `gather` run the coroutine in another task.
+
+    def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Read[Polled[V, K]]:
+        """Like `Consumer.poll`. Await the result."""
+        return self.getmany(timeout_ms=timeout_ms, max_records=max_records)
+
+    def getmany(
+        self, *partitions: Partition, timeout_ms: float = 0, max_records: int | None = None
+    ) -> Read[Polled[V, K]]:
+        """Like `poll`, for these partitions or for all. It returns no records if the consumer stops while it waits."""
+        only = {checked_partition(partition, "getmany") for partition in partitions}
+        return self._take(timeout_ms, max_records, only, _calling_task())
+
+    def getone(self, *partitions: Partition) -> Read[ConsumerRecord[V, K]]:
+        """Waits for the next record of these partitions, or of any. Await the result.
+
+        :raises ConsumerStoppedError: the consumer is stopped
+        :raises BadRecordError: the record cannot be deserialized
+        """
+        only = {checked_partition(partition, "getone") for partition in partitions}
+        return self._next_record(_calling_task(), only, is_loop=False)
+
+    def __aiter__(self) -> Self:
+        self._of_core()
+        return self
+
+    def __anext__(self) -> Read[ConsumerRecord[V, K]]:
+        return self._next_record(_calling_task(), (), is_loop=True)
+
+    async def _next_record(self, task: _Task, only: Only, *, is_loop: bool) -> ConsumerRecord[V, K]:
+        core = self._core or self._of_core()
+        deserializer = core.deserializer
+        timeout_ms = self._config.consumer_timeout_ms if is_loop else math.inf
+        while not core.is_closing:
+            caller = core.callers.for_read(task or asyncio.current_task())
+            raw = caller.loop.peek()
+            if raw is None or (only and (raw.topic, raw.partition) not in only):
+                raw = await self._read(caller, partial(_peek, core, caller, only), only, timeout_ms)
+            if raw is None:
+                break
+            if deserializer is None:
+                record = raw
+            elif deserializer.is_async:
+                record = await deserializer.deserialize_async(raw)
+            else:
+                record = deserializer.deserialize(raw)
+            if caller.loop.advance(raw):
+                return record
+        raise StopAsyncIteration if is_loop else ConsumerStoppedError(core.closed_reason)
+
+    async def _take(
+        self, timeout_ms: float, max_records: int | None, only: Only = (), task: _Task = None, *, raw: bool = False
+    ) -> Polled:
+        core = self._of_core()
+        caller = core.callers.for_read(task or asyncio.current_task())
+        records_max = self._records_max(max_records)
+
+        async def take() -> Polled:
+            if raw or core.deserializer is None:
+                return core.fetched.take(caller, records_max, only)
+            if core.deserializer.is_async:
+                return await core.fetched.take_deserialized_async(core.deserializer, caller, records_max, only)
+            return core.fetched.take_deserialized(core.deserializer, caller, records_max, only)
+
+        return await self._read(caller, take, only, timeout_ms) or {}
+
+    async def _read(
+        self, caller: Caller, attempt: Callable[[], Awaitable[Result]], only: Only, timeout_ms: float
+    ) -> Result | None:
+        """Like `Consumer._read`."""
+        core = self._readable_core()
+        membership = self._membership
+        if membership.is_in_listener:
+            raise IllegalStateError("a listener or a commit callback cannot read records; start a task for that")
+        deadline_s = monotonic_s() + timeout_ms / 1000
+        core.poll_begins(caller)
+        try:
+            # A program that awaits nothing else would otherwise keep heartbeats, commits and other tasks from running.
+            await asyncio.sleep(0)
+            while not core.is_closing:
+                if await membership.serve() and (result := await attempt()):
+                    return result
+                remaining_s = deadline_s - monotonic_s()
+                if remaining_s <= 0:
+                    break
+                await membership.wait(remaining_s if membership.is_busy else core.wait_s(remaining_s, only))
+            return None
+        except BaseException:
+            core.fetched.take_back(caller)
+            raise
+        finally:
+            core.poll_ends(caller)
 
     async def _drive(self, steps: Steps) -> None:
-        """Like `Consumer._drive`; the result of a user's function is awaited if it is awaitable."""
-        response: Any = None
-        error: Exception | None = None
-        while True:
-            try:
-                step = steps.send(response) if error is None else steps.throw(error)
-            except StopIteration:
-                return
-            response = error = None
-            try:
-                response = await step.call() if isinstance(step, OnLoop) else step.function(*step.arguments)
-                if not isinstance(step, OnLoop) and inspect.isawaitable(response):
-                    response = await response
-            except Exception as failure:  # noqa: BLE001  # whose step it is decides, and raises what it does not expect
-                error = failure
+        await drive(steps)
 
     async def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:
         """Like `Consumer.commit`."""
@@ -162,48 +215,40 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         return found if found is None or metadata else found.offset
 
     def unsubscribe(self) -> Awaitable[None]:
-        """Like `Consumer.unsubscribe`; in a group, await it. Without one, it is done at once."""
-        core = self._of_core()
-        if core.group is not None:
-            return asyncio.ensure_future(self._leave(core, core.group))
-        core.unsubscribe()
-        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        done.set_result(None)
-        return done
+        """Stops reading all topics at once. The program can subscribe again right away.
 
-    async def _leave(self, core: ConsumerCore, group: ConsumerGroup) -> None:
-        try:
-            await self._drive(group.close_steps("the consumer has unsubscribed", autocommit=True))
-        finally:
-            core.unsubscribe()
+        A member of a group leaves it in the background, after a commit if auto-commit is on. To wait for that, await
+        the result.
+        """
+        self._subscription = Subscription()
+        core = self._core
+        if core is None or core.is_closing:
+            return _OptionalWait(partial(asyncio.sleep, 0))
+        core.callers.finish(self._caller(core))
+        self._membership.leave_in_background(core.unsubscribe())
+        return _OptionalWait(self._membership.wait_until_left)
 
-    getmany = poll
+    def seek_to_beginning(self, *partitions: Partition) -> Awaitable[None]:
+        """Continues at the earliest offset of these partitions, by default of all assigned ones.
 
-    async def getone(self) -> ConsumerRecord[V, K]:
-        """Waits for the next record and returns it."""
-        while True:
-            polled = await self.poll(timeout_ms=3_600_000, max_records=1)
-            for records in polled.values():
-                return records[0]
+        Await the result to wait until the offsets have been looked up.
 
-    async def __aiter__(self) -> AsyncIterator[ConsumerRecord[V, K]]:
-        core = self._of_core()
-        timeout_ms = self._config.consumer_timeout_ms
-        while True:
-            taken: Taken = {}
-            polled = await self._take(3_600_000 if math.isinf(timeout_ms) else timeout_ms, None, taken)
-            if not polled and not math.isinf(timeout_ms):
-                return
-            try:
-                held = hold(core, polled)
-            except BaseException:
-                core.take_back(taken)
-                raise
-            for records in held:
-                for record in records:
-                    yield record
-                    if core.ended:  # the consumer was closed inside a loop over it
-                        return
+        :raises IllegalStateError: a partition is not assigned, or the consumer has not got its partitions yet
+        """
+        return _OptionalWait(partial(self._of_core().wait_for_positions, self._seek_to(EARLIEST, partitions)))
+
+    def seek_to_end(self, *partitions: Partition) -> Awaitable[None]:
+        """Like `seek_to_beginning`, but continues at the end."""
+        return _OptionalWait(partial(self._of_core().wait_for_positions, self._seek_to(LATEST, partitions)))
+
+    async def seek_to_committed(self, *partitions: Partition) -> dict[TopicPartition, int | None]:
+        """Continues at the committed offsets of these partitions, by default of all assigned ones, and returns them.
+
+        A partition without a committed offset keeps its position.
+        """
+        # Partitions that the consumer gets later begin at their committed offsets anyway.
+        chosen = self._chosen(partitions) if partitions else sorted(self.assignment())
+        return await self._of_core().seek_to_committed(self._group("seek_to_committed"), chosen)
 
     async def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
         """Like `Consumer.position`."""
@@ -233,7 +278,15 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
         return await self._of_core().offsets(timestamps, timeout_ms)
 
-    async def partitions_for_topic(self, topic: str) -> set[int] | None:
+    def partitions_for_topic(self, topic: str) -> set[int] | None:
+        """Returns the partitions of a topic that the consumer knows, or else None. `partitions_for` asks a broker.
+
+        The consumer knows the topics that it reads. If it was started without any, or after `topics`, it also knows all
+        that existed at that time.
+        """
+        return self._of_core().known_partitions(topic)
+
+    async def partitions_for(self, topic: str) -> set[int] | None:
         """Like `Consumer.partitions_for_topic`."""
         return await self._of_core().partitions_for_topic(topic)
 
@@ -242,16 +295,24 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         return await self._of_core().topics()
 
     async def close(self, autocommit: bool = True, timeout_ms: float | None = None) -> None:
-        """Like `Consumer.close`."""
+        """Like `Consumer.close`. Loops in other tasks end quietly, and the records they work on are not committed."""
+        await self._close(autocommit, timeout_ms, is_finished=sys.exception() is None)
+
+    async def _close(self, autocommit: bool, timeout_ms: float | None, *, is_finished: bool) -> None:
         core = self._core
         if core is None or core.closed:
             return
+        membership = self._membership
+        self._forgotten.detach()
+        if is_finished:
+            core.callers.finish(self._caller(core))
+        core.begin_to_close()
         try:
             if core.group is not None:
                 steps = core.group.close_steps("the consumer closes", autocommit=autocommit, timeout_ms=timeout_ms)
-                await self._drive(steps)
+                await membership.run(steps)
         finally:
-            await core.close()
+            await membership.close()
 
     stop = close
 
@@ -262,6 +323,25 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        # Records that the program failed on must be read again. A program that asked for more was done with the
-        # previous ones.
-        await self.close(autocommit=exc_type is None or not self._in_hands)
+        await self._close(autocommit=True, timeout_ms=None, is_finished=exc_type is None)
+
+
+class _OptionalWait:
+    """The result of a call that has already taken effect. Unlike a coroutine, it need not be awaited."""
+
+    def __init__(self, wait: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        self._wait = wait
+
+    def __await__(self) -> Generator[Any, None, None]:
+        return self._wait().__await__()
+
+
+def _calling_task() -> _Task:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:  # no event loop runs in this thread, as in `loop.run_until_complete(consumer.getone())`
+        return None
+
+
+async def _peek(core: ConsumerCore, caller: Caller, only: Only) -> ConsumerRecord | None:
+    return core.fetched.peek(caller, only)

@@ -14,28 +14,31 @@ from __future__ import annotations
 import asyncio
 import atexit
 import logging
-import math
 import os
-import time
+import sys
+import threading
 import weakref
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import CancelledError, Future, wait
+from functools import partial
 from types import TracebackType
-from typing import Any, Final, Generic, Self, Unpack
+from typing import Any, Generic, Self, TypeVar, Unpack
 
 from ..proto.errors import KafkaError
 from ..proto.identifiers import TopicPartition
+from ..transport.real_time import monotonic_s
 from ..transport.shielding import shielded
 from .arguments import ConsumerArguments
-from .consume.batch_readers import RecordIterator
 from .consume.config import consumer_config
-from .consume.consumer_base import ConsumerBase, checked_times, hold, known, make_core
-from .consume.consumer_core import ConsumerCore, Polled, Taken
+from .consume.consumer_base import JOIN_WAIT_MS, ConsumerBase, abandon, abandoned, checked_times, known, make_core
+from .consume.consumer_core import ABANDON_TIMEOUT_MS, ConsumerCore
+from .consume.fetched_records import Polled
 from .consume.group.consumer_group import ConsumerGroup
 from .consume.group.offsets import CommitCallback
 from .consume.group.rebalance import OnLoop, Steps
+from .consume.record_loop import RecordIterator
+from .consume.subscription import Subscription
 from .consumer_record import K, V
-from .network.cluster_client import NEVER_CONNECTED
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .serialization.conversion import refuse_async
@@ -43,8 +46,7 @@ from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMe
 
 logger = logging.getLogger(__name__)
 
-_AT_EXIT_TIMEOUT_MS: Final = 2000
-"""How long a consumer that was never closed may take to leave its group at exit. The cluster may already be gone."""
+Result = TypeVar("Result")
 
 
 class Consumer(ConsumerBase, Generic[V, K]):
@@ -74,20 +76,28 @@ class Consumer(ConsumerBase, Generic[V, K]):
         refuse_async(self._config.deserializer, "Consumer")
         self._waiter = Waiter()
         self._thread = loop_thread()
-        self._iterator: RecordIterator | None = None
-        self._runs: Iterator[Iterator[ConsumerRecord]] | None = None
         self._core: ConsumerCore = self._thread.run(make_core(self._config, self._waiter.wake))
+        self._caller = self._core.callers.of(None)
+        self._reading_thread: threading.Thread | None = None
+        self._steps_lock = threading.RLock()  # another thread may close the consumer
         _open_consumers.add(self)
-        # The event loop keeps a reference to the core. Without this finalizer, a forgotten consumer would keep its
-        # partitions.
-        self._forgotten = weakref.finalize(self, _begin_to_leave, self._core, self._thread.loop)
+        self._forgotten = weakref.finalize(self, abandon, self._core)
         self._forgotten.atexit = False  # `_close_at_exit` does it
         if topics:
             try:
-                self._thread.run(self._core.begin(topics))
-            except NEVER_CONNECTED:
+                self.subscribe(topics)
+            except BaseException:
                 self.close(autocommit=False, timeout_ms=0)
                 raise
+
+    def _change(self, subscription: Subscription) -> None:
+        core = self._of_core()
+        if not subscription.is_automatic:
+            self._caller.finish()
+        core.change(subscription)
+        self._subscription = subscription
+        if subscription.is_automatic:
+            self._thread.run(core.connect())
 
     def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
         """Returns records by partition, in order. If none have been fetched yet, it waits for up to `timeout_ms`.
@@ -95,56 +105,53 @@ class Consumer(ConsumerBase, Generic[V, K]):
         :raises OffsetOutOfRangeError: the position is not in the log, and `auto_offset_reset` is "none"
         :raises CorruptRecordError: a batch is damaged; the message gives partition and offset
         """
-        return self._take(timeout_ms, max_records, {})
+        return self._take(timeout_ms, max_records)
 
-    def _take(self, timeout_ms: float, max_records: int | None, taken: Taken) -> Polled:
-        core = self._of_core()
-        self._check_assigned(core)
+    def _take(self, timeout_ms: float, max_records: int | None, *, raw: bool = False) -> Polled:
+        core = self._readable_core()
         records_max = self._records_max(max_records)
-        group = core.group
-        self._poll_begins()
+        if raw or core.deserializer is None:
+            take = partial(core.fetched.take, self._caller, records_max)
+        else:
+            take = partial(core.fetched.take_deserialized, core.deserializer, self._caller, records_max)
+        return self._read(core, take, timeout_ms) or {}
+
+    def _read(self, core: ConsumerCore, attempt: Callable[[], Result], timeout_ms: float) -> Result | None:
+        """Serves the group and repeats `attempt` until that has a result. Returns None after a timeout or a close."""
+        self._reading_thread = threading.current_thread()
+        self._caller.finish()  # outside of the block, so that an interrupt does not take finished records back
         try:
-            if group is None:
-                polled = self._poll(core, None, timeout_ms, records_max, taken)
-            else:
-                group.poll_begins()
-                try:
-                    polled = self._poll(core, group, timeout_ms, records_max, taken)
-                finally:
-                    group.poll_ends()
-            self._poll_ends(polled)
-            return polled
+            core.poll_begins(self._caller)
+            result = self._repeat(core, attempt, timeout_ms)
+            core.poll_ends(self._caller)
+            return result
         except BaseException:
-            core.take_back(taken)
-            self._poll_ends({})
+            core.fetched.take_back(self._caller)
+            core.poll_ends(self._caller)
             raise
 
-    def _poll(
-        self, core: ConsumerCore, group: ConsumerGroup | None, timeout_ms: float, records_max: int, taken: Taken
-    ) -> Polled:
-        deadline = time.monotonic() + timeout_ms / 1000 if timeout_ms > 0 else 0.0
-        while True:
-            self._check_wakeup(core)
-            if group is not None:
-                if group.has_work:
-                    self._drive(group.poll_steps())
-                if offsets := group.due_auto_commit():
-                    self._thread.loop.call_soon_threadsafe(group.offsets.auto_commit, offsets)
-            polled = core.take(records_max, taken)
-            if polled or not deadline or (remaining := deadline - time.monotonic()) <= 0:
-                return polled
+    def _repeat(self, core: ConsumerCore, attempt: Callable[[], Result], timeout_ms: float) -> Result | None:
+        deadline_s = monotonic_s() + timeout_ms / 1000
+        while not core.is_closing:
+            core.raise_pending()
+            if core.group is not None:
+                self._serve(core.group)
+            core.allow_loops()
+            if result := attempt():
+                return result
+            remaining_s = deadline_s - monotonic_s()
+            if remaining_s <= 0:
+                break
             self._thread.check()
-            self._wait(core, group, remaining)
+            self._waiter.wait(core.wait_s(remaining_s, ()))
+        return None
 
-    def _wait(self, core: ConsumerCore, group: ConsumerGroup | None, seconds: float) -> None:
-        due = None if group is None else group.auto_commit_due_in_s()
-        deadline = time.monotonic() + (seconds if due is None else min(seconds, due))
-        while not core.has_data and (group is None or not group.has_work):
-            if not self._waiter.wait(deadline - time.monotonic()):
-                return
-
-    def _on_wakeup(self) -> None:
-        self._waiter.wake()
+    def _serve(self, group: ConsumerGroup) -> None:
+        if group.has_work:
+            with self._steps_lock:
+                self._drive(group.poll_steps())
+        if offsets := group.due_auto_commit():
+            self._thread.loop.call_soon_threadsafe(group.offsets.auto_commit, offsets)
 
     def _drive(self, steps: Steps) -> None:
         """Runs steps, either on the event loop while this thread waits, or in this thread."""
@@ -224,49 +231,56 @@ class Consumer(ConsumerBase, Generic[V, K]):
     def unsubscribe(self) -> None:
         """Stops reading all topics. A member of a group leaves it, after a commit if auto-commit is on."""
         core = self._of_core()
-        try:
-            if core.group is not None:
-                self._drive(core.group.close_steps("the consumer has unsubscribed", autocommit=True))
-        finally:
-            core.unsubscribe()
+        self._caller.finish()
+        self._subscription = Subscription()
+        self._drive(core.unsubscribe())
 
     def __iter__(self) -> Iterator[ConsumerRecord[V, K]]:
-        if self._iterator is None:
-            self._iterator = RecordIterator(self._next_run)
-        return self._iterator
+        deserializer = self._of_core().deserializer
+        return RecordIterator(self._caller.loop, self._peek, None if deserializer is None else deserializer.deserialize)
 
     def __next__(self) -> ConsumerRecord[V, K]:
-        for record in self._iterator or self:  # not next(): see RecordIterator
+        # next() would not be safe: Ctrl-C could strike after the call, when the position has moved.
+        for record in self:
             return record
         raise StopIteration
 
-    def _next_run(self) -> Iterator[ConsumerRecord] | None:
-        """Returns the next records of one partition, or None if the iteration ends. It can be continued after that."""
-        runs, self._runs = self._runs, None
-        if runs is not None and self._core.ended:  # the consumer was closed inside a loop over it
+    def _peek(self) -> ConsumerRecord | None:
+        """Waits for the next record of a loop. Returns None if the loop ends."""
+        if self._core.is_closing:
             return None
-        runs = runs or self._poll_runs()
-        if (run := next(runs, None)) is not None:
-            self._runs = runs
-        return run
+        core = self._readable_core()
+        return self._read(core, partial(core.fetched.peek, self._caller), self._config.consumer_timeout_ms)
 
-    def _poll_runs(self) -> Iterator[Iterator[ConsumerRecord]]:
+    def seek_to_beginning(self, *partitions: Partition) -> None:
+        """Continues at the earliest offset of these partitions, by default of all assigned ones.
+
+        A consumer that has no partitions yet joins its group first.
+
+        :raises IllegalStateError: a partition is not assigned, or the consumer could not join within 10 seconds
+        """
+        self._join()
+        self._seek_to(EARLIEST, partitions)
+
+    def seek_to_end(self, *partitions: Partition) -> None:
+        """Like `seek_to_beginning`, but continues at the end."""
+        self._join()
+        self._seek_to(LATEST, partitions)
+
+    def seek_to_committed(self, *partitions: Partition) -> dict[TopicPartition, int | None]:
+        """Like `seek_to_beginning`, but continues at the committed offsets, and returns them.
+
+        A partition without a committed offset keeps its position.
+        """
+        group = self._group("seek_to_committed")
+        self._join()
+        return self._thread.run(self._core.seek_to_committed(group, self._chosen(partitions)))
+
+    def _join(self) -> None:
         core = self._of_core()
-        timeout_ms = self._config.consumer_timeout_ms
-        while True:
-            taken: Taken = {}
-            polled = self._take(3_600_000 if math.isinf(timeout_ms) else timeout_ms, None, taken)
-            if not polled:
-                if math.isinf(timeout_ms):
-                    continue
-                return
-            try:
-                held = hold(core, polled)
-            except BaseException:
-                core.take_back(taken)
-                raise
-            yield from held
-            del polled, held  # so that `ConsumerCore._take` has the last reference
+        is_in_listener = self._caller.is_polling or core.is_leaving
+        if not core.has_assignment and not is_in_listener:
+            self._read(core, lambda: core.has_assignment, JOIN_WAIT_MS)
 
     def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
         """Returns the offset of the next record. :raises KafkaTimeoutError: it could not be determined in time"""
@@ -318,26 +332,38 @@ class Consumer(ConsumerBase, Generic[V, K]):
         """Stops reading. A member of a group leaves it, after a commit if auto-commit is on. A second call does
         nothing.
 
-        There is no commit if a `with` block ends with an exception, at the end of the program, or if the garbage
-        collector closes a forgotten consumer.
+        A poll or a loop that waits in another thread ends quietly.
+
+        The commit leaves out the records of the last read if the program may not have finished them: when an exception
+        is being handled, as in `finally` or at the end of `with`, and when another thread has read them.
 
         A static member (with `group_instance_id`) does not leave its group. If it returns within `session_timeout_ms`,
         it gets the same partitions. `timeout_ms` limits the time for committing and leaving.
 
         :raises KafkaError: a rebalance listener failed
         """
+        self._close(autocommit, timeout_ms, is_finished=sys.exception() is None)
+
+    def _close(self, autocommit: bool, timeout_ms: float | None, *, is_finished: bool) -> None:
         core = self._core
         if core.closed:
             return
         self._thread.check()
-        _open_consumers.discard(self)
-        try:
-            if core.group is not None:
-                steps = core.group.close_steps("the consumer closes", autocommit=autocommit, timeout_ms=timeout_ms)
-                self._drive(steps)
-        finally:
-            self._thread.run(core.close())
-            self._forgotten.detach()
+        reader = self._reading_thread
+        if is_finished and (reader is None or reader is threading.current_thread() or not reader.is_alive()):
+            self._caller.finish()
+        core.begin_to_close()
+        with self._steps_lock:
+            if core.closed:
+                return
+            _open_consumers.discard(self)
+            try:
+                if core.group is not None:
+                    steps = core.group.close_steps("the consumer closes", autocommit=autocommit, timeout_ms=timeout_ms)
+                    self._drive(steps)
+            finally:
+                self._thread.run(core.close())
+                self._forgotten.detach()
 
     def __enter__(self) -> Self:
         return self
@@ -345,37 +371,10 @@ class Consumer(ConsumerBase, Generic[V, K]):
     def __exit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        # Records that the program failed on must be read again. A program that asked for more was done with the
-        # previous ones.
-        self.close(autocommit=exc_type is None or not self._in_hands)
+        self._close(autocommit=True, timeout_ms=None, is_finished=exc_type is None)
 
 
 _open_consumers: weakref.WeakSet[Consumer] = weakref.WeakSet()
-_leaving: Final[set[Future[None]]] = set()  # one for each forgotten consumer that is not closed yet
-
-
-def _begin_to_leave(core: ConsumerCore, loop: asyncio.AbstractEventLoop) -> None:
-    """Starts to close a consumer that the garbage collector has found. It can run in any thread, so it must
-    not wait.
-    """
-    if not core.closed:
-        future = asyncio.run_coroutine_threadsafe(_leave(core), loop)
-        _leaving.add(future)
-        future.add_done_callback(_leaving.discard)
-
-
-async def _leave(core: ConsumerCore) -> None:
-    """Like `Consumer.close(autocommit=False)`, but without calling the user's functions, whose thread has moved on."""
-    try:
-        if core.group is not None:
-            reason = "the consumer was forgotten"
-            for step in core.group.close_steps(reason, autocommit=False, timeout_ms=_AT_EXIT_TIMEOUT_MS):
-                if isinstance(step, OnLoop):
-                    await step.call()
-    except Exception:
-        logger.exception("consumer_close_failed")
-    finally:
-        await core.close()
 
 
 def _close_at_exit() -> None:
@@ -383,17 +382,17 @@ def _close_at_exit() -> None:
         consumer._thread.ends()
         try:
             # It is unknown whether the program has finished with its last records, so they are not committed.
-            consumer.close(autocommit=False, timeout_ms=_AT_EXIT_TIMEOUT_MS)
+            consumer._close(autocommit=True, timeout_ms=ABANDON_TIMEOUT_MS, is_finished=False)
         except KafkaError as error:
             logger.warning("consumer_close_failed error=%s", error)
-    wait(tuple(_leaving), timeout=_AT_EXIT_TIMEOUT_MS / 1000)
+    wait(tuple(abandoned), timeout=ABANDON_TIMEOUT_MS / 1000)
 
 
 def _forget_after_fork() -> None:
     for consumer in list(_open_consumers):
         consumer._core.forget_after_fork()
     _open_consumers.clear()
-    _leaving.clear()
+    abandoned.clear()
 
 
 atexit.register(_close_at_exit)

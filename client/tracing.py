@@ -32,8 +32,10 @@ from opentelemetry.propagators.textmap import Getter, Setter
 from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 
 from ..proto.errors import KafkaError
+from ..proto.identifiers import TopicPartition
 from .async_consumer import AsyncConsumer as PlainAsyncConsumer
-from .consume.consumer_core import Polled
+from .async_consumer import Read
+from .consume.fetched_records import Polled
 from .consumer import Consumer as PlainConsumer
 from .consumer_record import K, V
 from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture, observe
@@ -41,7 +43,7 @@ from .producer import AsyncProducer as PlainAsyncProducer
 from .producer import Producer as PlainProducer
 from .share_consumer import AsyncShareConsumer as PlainAsyncShareConsumer
 from .share_consumer import ShareConsumer as PlainShareConsumer
-from .structs import ConsumerRecord, GivenOffsets, RecordMetadata
+from .structs import ConsumerRecord, GivenOffsets, Partition, RecordMetadata
 
 __all__ = ["AsyncConsumer", "AsyncProducer", "AsyncShareConsumer", "Consumer", "Producer", "ShareConsumer"]
 
@@ -261,12 +263,27 @@ class Consumer(PlainConsumer[V, K]):
 class AsyncConsumer(PlainAsyncConsumer[V, K]):
     """A `klamm.client.AsyncConsumer` with the same spans."""
 
-    async def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled[V, K]:
+    def getmany(
+        self, *partitions: Partition, timeout_ms: float = 0, max_records: int | None = None
+    ) -> Read[Polled[V, K]]:
         """Polls like the plain consumer, with a span for each topic that has returned records."""
+        return self._trace_many(super().getmany(*partitions, timeout_ms=timeout_ms, max_records=max_records))
+
+    async def _trace_many(self, read: Read[Polled[V, K]]) -> Polled[V, K]:
         began_ns = time_ns()
-        polled = await super().poll(timeout_ms, max_records)
+        polled = await read
         _trace_poll(self, polled, began_ns)
         return polled
+
+    def getone(self, *partitions: Partition) -> Read[ConsumerRecord[V, K]]:
+        """Returns the next record like the plain consumer, with a span."""
+        return self._trace_one(super().getone(*partitions))
+
+    async def _trace_one(self, read: Read[ConsumerRecord[V, K]]) -> ConsumerRecord[V, K]:
+        began_ns = time_ns()
+        record = await read
+        _trace_poll(self, {TopicPartition(record.topic, record.partition): [record]}, began_ns)
+        return record
 
     def processing(self, record: ConsumerRecord) -> Any:
         """Like `Consumer.processing`."""

@@ -145,7 +145,7 @@ async def tail(settings: Mapping[str, Any], query: Query, contents: Contents) ->
 
 
 async def _partitions(consumer: AsyncConsumer, query: Query) -> list[TopicPartition]:
-    numbers = await consumer.partitions_for_topic(query.topic) or set()
+    numbers = await consumer.partitions_for(query.topic) or set()
     if query.partition is not None:
         if query.partition not in numbers:
             raise ValueError(f"{query.topic} has no partition {query.partition}")

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from ..client import Admin, ConfigResource, ConfigResourceType, Consumer
 from ..client.arguments import CommonArguments
 from ..client.consume.collector import without_collector
-from ..client.consume.consumer_core import Polled
+from ..client.consume.fetched_records import Polled
 from ..client.operations.reading import POLL_TO_END_MS
 from ..client.structs import Partition
 from ..proto.build_info import IS_COMPILED
@@ -45,18 +45,19 @@ class Source(Consumer):
         """Returns the next records with the schema `RAW`, those of each partition in order, or None if none came."""
         if not IS_COMPILED:
             return without_collector(partial(_from_records, self.poll(timeout_ms)))
-        core = self._of_core()
+        fetched = self._of_core().fetched
         readers: list[RawReader] = []
 
         def new_reader() -> RawReader:
             readers[:] = [RawReader()]  # a poll returns after the first reader that finds records
             return readers[0]
 
-        usual, core.new_reader = core.new_reader, new_reader
+        usual = fetched.new_reader
+        fetched.new_reader = new_reader
         try:
             return readers[0].record_batch() if self.poll(timeout_ms) else None
         finally:
-            core.new_reader = usual
+            fetched.new_reader = usual
 
     def topic_id(self, topic: str) -> str:
         """Returns the current id of a topic as a UUID. :raises KafkaError: it does not exist"""

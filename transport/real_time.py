@@ -19,6 +19,11 @@ def monotonic_ns() -> int:
     return clock()
 
 
+def monotonic_s() -> float:
+    """Like `time.monotonic`."""
+    return monotonic_ns() / 1e9
+
+
 def wall_time() -> float:
     """The seconds since 1970, as other processes see them."""
     if (escape_hatch := _time_machine()) is not None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterable
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
 
 from ...proto.identifiers import TopicPartition
 from .positions import PartitionPosition
+from .subscription import Subscription
 
 
 class Assignment:
@@ -15,7 +17,8 @@ class Assignment:
     def __init__(self) -> None:
         self.lock = threading.Lock()
         self.positions: dict[TopicPartition, PartitionPosition] = {}
-        self.order: list[TopicPartition] = []  # the next partition to read is first
+        self.order: OrderedDict[TopicPartition, PartitionPosition] = OrderedDict()  # the next one to read is first
+        self.subscription = Subscription()
         # True if a partition was dropped with records that were returned but not committed, until a transaction notices
         self.dropped_uncommitted = False
         self.in_transaction = False  # True while a transaction is open that will commit the positions
@@ -24,24 +27,19 @@ class Assignment:
         # skipped.
         self._first_generation = 0
 
-    def add(self, partitions: Iterable[TopicPartition], *, reset: int | None, awaits_committed: bool) -> bool:
+    def add(self, partitions: Iterable[TopicPartition], start: Callable[[PartitionPosition], None]) -> bool:
         """Adds partitions. Returns True if any of them is new.
 
-        New partitions start at the group's committed offset if they wait for it, otherwise where `reset` (EARLIEST or
-        LATEST) says.
+        :param start: moves the position of a new partition to where reading begins
         """
         added = False
         with self.lock:
             for topic_partition in partitions:
                 if topic_partition not in self.positions:
-                    position = PartitionPosition(
-                        topic_partition,
-                        reset=None if awaits_committed else reset,
-                        generation=self._first_generation,
-                    )
-                    position.awaits_committed = awaits_committed
+                    position = PartitionPosition(topic_partition, reset=None, generation=self._first_generation)
+                    start(position)
                     self.positions[topic_partition] = position
-                    self.order.append(topic_partition)
+                    self.order[topic_partition] = position
                     added = True
         return added
 
@@ -49,9 +47,10 @@ class Assignment:
         """Removes partitions and everything that was fetched for them."""
         with self.lock:
             for topic_partition in partitions:
-                position = self.positions.pop(topic_partition, None)
+                position = self.positions.get(topic_partition)
                 if position is not None:
-                    position.moves += 1  # ends an iteration over its records
+                    position.drop()
+                    del self.positions[topic_partition]
+                    del self.order[topic_partition]
                     self._first_generation = max(self._first_generation, position.generation + 1)
                     self.dropped_uncommitted |= position.is_uncommitted
-            self.order = [topic_partition for topic_partition in self.order if topic_partition in self.positions]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final
 
 from ...proto.errors import KafkaError
@@ -12,7 +11,7 @@ from ...proto.records.batch import HEADER_SIZE, LOG_APPEND_TIME_FLAG, RecordBatc
 from ...proto.records.compression import decompress
 from ...proto.records.cursor import RecordCursor
 from ..consumer_record import ConsumerRecord
-from .positions import OpenBatch, PartitionPosition
+from .positions import OpenBatch
 
 _POLL_BYTES_MAX: Final = 64 * 1024 * 1024
 """A poll opens no further batch once it has decompressed this many bytes. Small fetches can expand to gigabytes."""
@@ -118,45 +117,3 @@ def _headers_size(headers: list[tuple[str, bytes | None]]) -> int:
     for name, content in headers:
         size += len(name.encode()) + len(content or b"")
     return size
-
-
-class RecordIterator:
-    """Joins the runs of `one_by_one`. Unlike a generator, it can be continued after an error or a timeout."""
-
-    def __init__(self, next_run: Callable[[], Iterator[Any] | None]) -> None:
-        self._next_run: Final = next_run
-        self._run: Iterator[Any] = iter(())
-
-    def __iter__(self) -> RecordIterator:
-        return self
-
-    def __next__(self) -> Any:
-        while True:
-            # next() would not be safe: Ctrl-C could strike after the call, when the position has moved, and lose the
-            # record.
-            for record in self._run:
-                return record
-            if (run := self._next_run()) is None:
-                raise StopIteration
-            self._run = run
-
-
-def one_by_one(
-    position: PartitionPosition, records: list[ConsumerRecord], moves: int, end: tuple[int | None, int | None]
-) -> Generator[ConsumerRecord, None, None]:
-    """Returns the records one by one, and keeps `position` up to date. `end` is its offset and leader epoch after the
-    last one.
-
-    A seek or a new assignment drops the remaining records. So does a pause; since the position stays at the next
-    record, the remaining ones are fetched again after `resume`.
-    """
-    for record in records:
-        if position.moves != moves or position.paused:
-            return
-        position.position = record.offset + 1
-        position.position_epoch = record.leader_epoch
-        yield record
-    if position.moves == moves:
-        position.position, position.position_epoch = end
-        position.is_held = False
-        position.follow_reset()

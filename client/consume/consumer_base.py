@@ -1,30 +1,34 @@
-"""The common part of Consumer and AsyncConsumer: everything that does not wait, and returning records one by one."""
+"""The common part of Consumer and AsyncConsumer: everything that does not wait."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Generator, Iterable, Mapping
+import asyncio
+from collections.abc import Callable, Collection, Iterable, Mapping
+from concurrent.futures import Future
+from typing import Final
 
-from ...proto.errors import IllegalStateError, KafkaError, WakeupError
+from ...proto.errors import ConsumerStoppedError, IllegalArgumentError, IllegalStateError
 from ...proto.identifiers import TopicPartition
 from ..network.fork import check_fork
 from ..structs import (
-    EARLIEST,
-    LATEST,
     ConsumerGroupMetadata,
     ConsumerRebalanceListener,
-    ConsumerRecord,
     GivenOffsets,
     OffsetAndMetadata,
     OffsetAndTimestamp,
     Partition,
 )
-from .batch_readers import one_by_one
 from .config import ConsumerConfig
-from .consumer_core import ConsumerCore, Polled
+from .consumer_core import ConsumerCore
 from .group.consumer_group import ConsumerGroup
 from .group.offset_messages import offsets_given
 from .group.transactional_reads import MemberMetadata, TransactionalReads
+from .subscription import Subscription
+
+JOIN_WAIT_MS: Final = 10_000
+"""How long a call waits for partitions. A member that does not read can hold up its group for minutes."""
+abandoned: Final[set[Future[None]]] = set()
+"""One future for each consumer that the program has dropped, until it is closed."""
 
 
 class ConsumerBase:
@@ -32,17 +36,7 @@ class ConsumerBase:
 
     _config: ConsumerConfig
     _core: ConsumerCore | None
-    _in_hands = False  # True while the user processes records of the last poll()
-    _polls = 0  # the number of running polls, as tasks can share a consumer
-
-    def _poll_begins(self) -> None:
-        if not self._polls:
-            self._in_hands = False
-        self._polls += 1
-
-    def _poll_ends(self, polled: Polled) -> None:
-        self._in_hands |= bool(polled)
-        self._polls = max(0, self._polls - 1)
+    _subscription = Subscription()
 
     def _of_core(self) -> ConsumerCore:
         check_fork()
@@ -50,16 +44,38 @@ class ConsumerBase:
         if core is None:
             raise IllegalStateError("the consumer is not started; call `await consumer.start()`, or use `async with`")
         if core.closed:
-            raise IllegalStateError(core.closed_reason)
+            raise ConsumerStoppedError(core.closed_reason)
         return core
 
+    def _readable_core(self) -> ConsumerCore:
+        core = self._of_core()
+        if self._subscription.is_empty:
+            raise IllegalStateError(
+                "the consumer has nothing to read; call subscribe() or assign(), or pass topics to the constructor"
+            )
+        core.was_read = True
+        return core
+
+    def _change(self, subscription: Subscription) -> None:
+        raise NotImplementedError
+
     def assign(self, partitions: Iterable[Partition]) -> None:
-        """Reads only these partitions from now on."""
-        self._of_core().assign(partitions)
+        """Reads only these partitions from now on. Those that it reads already keep their positions.
+
+        :raises IllegalStateError: the consumer gets its partitions from a group
+        """
+        if self._config.group_id is not None and self._subscription.is_automatic:
+            raise IllegalStateError(
+                "assign: the consumer is subscribed to topics and gets its partitions from the group; call "
+                "unsubscribe() first"
+            )
+        self._change(Subscription.of_partitions(partitions))
 
     def assignment(self) -> set[TopicPartition]:
         """Returns the partitions that are currently assigned."""
-        return set(self._of_core().positions)
+        if self._core is None or self._of_core().is_leaving:
+            return set(self._subscription.partitions)
+        return set(self._core.positions)
 
     def subscribe(
         self,
@@ -73,28 +89,17 @@ class ConsumerBase:
         revoked.
 
         :raises IllegalStateError: the consumer has partitions from assign()
-        :raises KafkaError: an argument is not valid
+        :raises IllegalArgumentError: a topic or the pattern is not valid
         """
-        core = self._of_core()
-        names = [topics] if isinstance(topics, str) else list(topics)
-        if bool(names) == (pattern is not None):
-            raise KafkaError("subscribe: pass either topics or a pattern")
-        for name in names:
-            if not isinstance(name, str) or not name:
-                raise KafkaError(f"subscribe: {name!r} is not a valid topic name")
-        if listener is not None and not all(
-            callable(getattr(listener, method, None)) for method in ("on_partitions_revoked", "on_partitions_assigned")
-        ):
-            raise KafkaError(f"subscribe: the listener must be a ConsumerRebalanceListener, not {listener!r}")
-        try:
-            compiled = None if pattern is None else re.compile(pattern)
-        except re.error as error:
-            raise KafkaError(f"subscribe: {pattern!r} is not a valid regular expression: {error}") from None
-        core.subscribe(names, compiled, listener)
+        if self._config.group_id is not None and self._subscription.is_manual:
+            raise IllegalStateError("subscribe: the consumer has partitions from assign(); call unsubscribe() first")
+        self._change(Subscription.of_topics(topics, pattern, listener))
 
     def subscription(self) -> set[str]:
         """Returns the subscribed topics. With a pattern, these are the topics that currently match."""
-        return set(self._of_core().subscribed)
+        if self._subscription.is_manual:
+            return set()
+        return set(self._subscription.topics if self._core is None else self._of_core().subscribed_topics())
 
     def group_metadata(self) -> ConsumerGroupMetadata:
         """Returns the current membership, for `Producer.send_offsets_to_transaction`. Without a group, its fields are
@@ -118,18 +123,10 @@ class ConsumerBase:
         return reads
 
     def wakeup(self) -> None:
-        """Ends the current or the next `poll` with a WakeupError. It can be called from any thread."""
+        """Ends the current or the next read with a WakeupError. It can be called from any thread."""
         core = self._of_core()
         core.woken = True
-        self._on_wakeup()
-
-    def _on_wakeup(self) -> None:
-        raise NotImplementedError
-
-    def _check_wakeup(self, core: ConsumerCore) -> None:
-        if core.woken:
-            core.woken = False
-            raise WakeupError("wakeup() was called")
+        core.wake()
 
     def seek(self, partition: Partition, offset: int, leader_epoch: int | None = None) -> None:
         """Continues at `offset`.
@@ -140,22 +137,33 @@ class ConsumerBase:
         :raises IllegalStateError: the partition is not assigned
         """
         if leader_epoch is not None and (not isinstance(leader_epoch, int) or not 0 <= leader_epoch < 2**31):
-            raise KafkaError(f"seek: the leader epoch must be a whole number from 0 to 2**31 - 1, not {leader_epoch!r}")
+            raise IllegalArgumentError(
+                f"seek: the leader epoch must be a whole number from 0 to 2**31 - 1, not {leader_epoch!r}"
+            )
         if isinstance(offset, bool) or not isinstance(offset, int) or not 0 <= offset < 2**63:
-            raise KafkaError(f"seek: the offset must be a whole number from 0 to 2**63 - 1, not {offset!r}")
+            raise IllegalArgumentError(f"seek: the offset must be a whole number from 0 to 2**63 - 1, not {offset!r}")
         self._of_core().seek(partition, offset, leader_epoch=leader_epoch)
 
-    def seek_to_beginning(self, *partitions: Partition) -> None:
-        """Continues at the earliest offset of these partitions, by default of all assigned ones."""
-        core = self._of_core()
-        for partition in partitions or list(core.positions):
-            core.seek(partition, None, EARLIEST)
+    def _seek_to(self, reset: int, partitions: Collection[Partition]) -> list[TopicPartition]:
+        """Moves partitions to EARLIEST or LATEST, and returns them."""
+        chosen = self._chosen(partitions)
+        for partition in chosen:
+            self._of_core().seek(partition, None, reset)
+        return chosen
 
-    def seek_to_end(self, *partitions: Partition) -> None:
-        """Continues at the end of these partitions, by default of all assigned ones."""
+    def _chosen(self, partitions: Collection[Partition]) -> list[TopicPartition]:
+        """Returns the partitions that a seek means: the given ones, or else all."""
         core = self._of_core()
-        for partition in partitions or list(core.positions):
-            core.seek(partition, None, LATEST)
+        if partitions:
+            return [core.of(partition).topic_partition for partition in partitions]
+        if self._subscription.is_empty:
+            raise IllegalStateError("seek: the consumer has no partitions; call subscribe() or assign() first")
+        if not core.has_assignment:
+            raise IllegalStateError(
+                "seek: the consumer has not got its partitions yet; seek in `on_partitions_assigned` of a listener, or "
+                "after the first record"
+            )
+        return list(core.positions)
 
     def pause(self, *partitions: Partition) -> None:
         """Stops returning records of these partitions until `resume` is called."""
@@ -175,6 +183,14 @@ class ConsumerBase:
         """
         return self._of_core().of(partition).end_offset
 
+    def last_stable_offset(self, partition: Partition) -> int | None:
+        """Returns the offset below which all transactions had ended at the last fetch, or None before the first one."""
+        return self._of_core().of(partition).last_stable_offset
+
+    def last_poll_timestamp(self, partition: Partition) -> int | None:
+        """Returns the time of the last fetch in milliseconds since 1970, or None before the first one."""
+        return self._of_core().of(partition).fetched_at_ms
+
     def _group(self, what: str) -> ConsumerGroup:
         group = self._of_core().group
         if group is None:
@@ -182,36 +198,28 @@ class ConsumerBase:
         return group
 
     def _to_commit(self, group: ConsumerGroup, offsets: GivenOffsets | None) -> dict[TopicPartition, OffsetAndMetadata]:
-        return group.offsets.consumed() if offsets is None else offsets_given(offsets)
+        if offsets is not None:
+            return offsets_given(offsets)
+        self._of_core().callers.finish_all()  # or the next automatic commit could go back
+        return group.offsets.consumed()
 
     def _records_max(self, max_records: int | None) -> int:
         if max_records is None:
             return self._config.max_poll_records
         if isinstance(max_records, bool) or not isinstance(max_records, int) or max_records < 1:
-            raise KafkaError(f"poll: max_records must be a whole number of at least 1, not {max_records!r}")
+            raise IllegalArgumentError(f"poll: max_records must be a whole number of at least 1, not {max_records!r}")
         return max_records
 
-    def _check_assigned(self, core: ConsumerCore) -> None:
-        if not core.positions and not core.is_subscribed:
-            raise IllegalStateError(
-                "the consumer has nothing to read; call subscribe() or assign(), or pass topics to the constructor"
-            )
 
+def abandon(core: ConsumerCore) -> None:
+    """Starts to close a consumer that the garbage collector has found. It can run in any thread, so it does not wait.
 
-def hold(core: ConsumerCore, polled: Polled) -> list[Generator[ConsumerRecord, None, None]]:
-    """Prepares polled records to be returned one by one. The positions go back to the first record, and then move with
-    each record that is returned.
+    The event loop keeps a reference to the core, which would otherwise keep its partitions and its connections.
     """
-    held = []
-    for topic_partition, records in polled.items():
-        position = core.positions.get(topic_partition)
-        if position is not None:
-            end = (position.position, position.position_epoch)
-            held.append(one_by_one(position, records, position.moves, end))
-            position.position = records[0].offset
-            position.position_epoch = None
-            position.is_held = True
-    return held
+    if not core.closed and core.loop.is_running():
+        future = asyncio.run_coroutine_threadsafe(core.abandon(), core.loop)
+        abandoned.add(future)
+        future.add_done_callback(abandoned.discard)
 
 
 def known(offsets: Mapping[TopicPartition, OffsetAndTimestamp | None]) -> dict[TopicPartition, int]:
@@ -221,7 +229,7 @@ def known(offsets: Mapping[TopicPartition, OffsetAndTimestamp | None]) -> dict[T
 def checked_times(timestamps: Mapping[Partition, int]) -> dict[TopicPartition, int]:
     for partition, timestamp in timestamps.items():
         if isinstance(timestamp, bool) or not isinstance(timestamp, int) or timestamp < 0:
-            raise KafkaError(
+            raise IllegalArgumentError(
                 f"offsets_for_times: the timestamp of {TopicPartition(*partition)} must be milliseconds since 1970, "
                 f"not {timestamp!r}"
             )

@@ -4,60 +4,47 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
+import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from functools import partial
-from typing import Final, NamedTuple, Self
+from contextlib import suppress
+from typing import Final
 
-from ...proto.build_info import IS_COMPILED
 from ...proto.errors import (
     ErrorCode,
     IllegalStateError,
-    KafkaConfigurationError,
     KafkaError,
     KafkaTimeoutError,
+    WakeupError,
     error_for,
 )
 from ...proto.identifiers import TopicPartition
 from ...transport.cancellation import end_tasks
-from ..consumer_record import K, V
 from ..network.backoff import Backoff
 from ..network.cluster_client import NEVER_CONNECTED, ClusterClient
 from ..network.fork import FORK_ADVICE
-from ..structs import EARLIEST, LATEST, ConsumerRebalanceListener, ConsumerRecord, OffsetAndTimestamp, Partition
+from ..structs import OffsetAndTimestamp, Partition
 from .assignment import Assignment
-from .batch_readers import CodecReader, CursorReader
-from .collector import without_collector
+from .callers import Caller, Callers
 from .config import ConsumerConfig
+from .fetched_records import FetchedRecords, Only
 from .fetcher import Fetcher
 from .group.consumer_group import ConsumerGroup
+from .group.offset_messages import checked_partition
+from .group.rebalance import OnLoop, Steps
 from .group.transactional_reads import TransactionalReads
 from .offset_lookup import look_up_offsets
-from .positions import BatchReader, PartitionPosition
+from .positions import PartitionPosition
+from .start_offsets import StartOffsets
+from .subscription import Subscription
 
 logger = logging.getLogger(__name__)
 
-Polled = dict[TopicPartition, list[ConsumerRecord[V, K]]]
-
+ABANDON_TIMEOUT_MS: Final = 2000
+"""How long a consumer that was never closed may take to leave its group. The cluster may already be gone."""
+_START_OFFSETS_WAIT_S: Final = 2.0
+"""How long a new subscription waits to learn what "latest" is. A partition may have no leader."""
 _MISSING_WARNING_DELAY_MS: Final = 1000
 """Programs often start together, so a topic may be created a moment after its consumer."""
-
-
-class Place(NamedTuple):
-    """The position of a partition before a poll() read from it."""
-
-    position: PartitionPosition
-    offset: int | None
-    epoch: int | None
-    moves: int  # after the poll's own read; if it changes later, the user has moved the position, and that counts
-
-    @classmethod
-    def of(cls, position: PartitionPosition) -> Self:
-        """Returns the current place of a position."""
-        return cls(position, position.position, position.position_epoch, position.moves)
-
-
-Taken = dict[TopicPartition, Place]
 
 
 class ConsumerCore:
@@ -70,142 +57,156 @@ class ConsumerCore:
         self.lock = self.assignment.lock
         self.positions = self.assignment.positions
         self.closed = False
-        self.ended = False  # the user has closed it
+        self.is_closing = False  # True once the user has called close(), which still commits and calls the listener
         self.closed_reason = "the consumer is closed"
         self.woken = False  # True after a call of wakeup()
-        self.subscribed: set[str] = set()
-        self.pattern: re.Pattern[str] | None = None
-        self.new_reader: Callable[[], BatchReader] = CursorReader if IS_COMPILED else CodecReader
-        self._last_polled: Polled = {}
+        self.was_read = False
         self.deserializer = config.deserializer
-        self.awaits_deserializers = self.deserializer is not None and self.deserializer.is_async
-        """If True, `take` returns bytes, and `deserialized_async` deserializes them."""
-        self._deserializes = self.deserializer is not None and not self.awaits_deserializers
+        self.callers = Callers()
         self.fetcher = Fetcher(config, self.cluster, self.positions, self.lock, on_data)
+        self.fetched = FetchedRecords(config, self.assignment, self.fetcher.wake, self._look_up_committed)
         self.cluster.on_change.append(self._follow_subscription)
         self._on_data = on_data
-        self.group = (
-            None if config.group_id is None else ConsumerGroup(config, self.cluster, self.assignment, self._on_group)
-        )
-        self.reads = (
-            None
-            if self.group is None
-            else TransactionalReads(self.group.member, self.group.offsets, self.assignment, self.fetcher.wake)
-        )
-        self._loop = asyncio.get_running_loop()
+        self._start_offsets = StartOffsets(config, self.cluster, self.assignment)
+        self.group: ConsumerGroup | None = None
+        self.reads: TransactionalReads | None = None
+        if config.group_id is not None:
+            group = ConsumerGroup(
+                config, self.cluster, self.assignment, self.callers, self._start_offsets, self._on_group
+            )
+            self.group = group
+            self.reads = TransactionalReads(group.member, group.offsets, self.assignment, self.fetcher.wake)
+        self.loop = asyncio.get_running_loop()
         self._looking: asyncio.Task[None] | None = None
+        self._starting: asyncio.Task[None] | None = None
+        self._started: Subscription | None = None  # the last subscription whose topics were looked up
+        self._pending_leaves = 0
+        self._counts_at_start: dict[str, int] = {}  # the number of partitions of each topic
         self._refused: KafkaError | None = None  # why the brokers cannot be reached with these arguments
-        self._assigned_once: set[str] = set()  # subscribed topics whose first partitions have been assigned
 
     # --- assignment -----------------------------------------------------------------------------------------------
 
-    def assign(self, partitions: Iterable[Partition]) -> None:
-        """Reads these partitions from now on, starting at the committed offset or where `auto_offset_reset` says."""
-        wanted = [TopicPartition(*partition) for partition in partitions]
-        for topic_partition in wanted:
-            if not isinstance(topic_partition.topic, str) or not isinstance(topic_partition.partition, int):
-                raise KafkaConfigurationError(f"assign: {topic_partition!r} is not a valid TopicPartition")
-        if self.group is not None and self.is_subscribed:
-            raise IllegalStateError(
-                "assign: the consumer is subscribed to topics and gets its partitions from the group; call "
-                "unsubscribe() first"
-            )
-        going = [known for known in self.positions if known not in wanted]
-        if going and self.group is not None and self.group.offsets.auto_commits:
-            # After this, nobody knows how far these partitions were read.
-            offsets = self.group.offsets
-            self._loop.call_soon_threadsafe(offsets.begin, offsets.consumed(going))
-        self.subscribed = set()
-        self.pattern = None
-        self.assignment.drop(going)
-        self.assignment.add(wanted, reset=self._initial_reset(), awaits_committed=self.group is not None)
-        if self.group is not None:
-            self.group.look()
-        self.cluster.topics = {topic_partition.topic for topic_partition in wanted}
-        self._loop.call_soon_threadsafe(self._look)
-        self.fetcher.wake()
+    @property
+    def subscription(self) -> Subscription:
+        return self.assignment.subscription
 
-    def subscribe(
-        self,
-        topics: Iterable[str],
-        pattern: re.Pattern[str] | None = None,
-        listener: ConsumerRebalanceListener | None = None,
-    ) -> None:
-        """Reads these topics, or those that match the pattern. In a group, it gets some of their partitions, otherwise
-        all.
-        """
-        if self.group is not None:
-            if self.positions and not self.is_subscribed:
-                raise IllegalStateError(
-                    "subscribe: the consumer has partitions from assign(); call unsubscribe() first"
-                )
-            self.group.rebalance.listener = listener
-        else:
-            self._assigned_once = set()
-            self.assignment.drop(list(self.positions))
-        self.subscribed = set(topics)
-        self.pattern = pattern
-        self.cluster.topics = None if pattern is not None else set(self.subscribed)
-        if self.group is not None:
-            # Not earlier: a group leader also watches the topics of the other members.
-            self.group.subscribe(self.subscribed, pattern)
-        if pattern is not None:
-            self.cluster.refreshed_at_ms = -1  # the last response may have covered only some topics
-        self._loop.call_soon_threadsafe(self._follow_subscription)
-        self._loop.call_soon_threadsafe(self._look)
-        self.fetcher.wake()
-
-    def unsubscribe(self) -> None:
-        """Stops reading all topics. This does not end the membership in the group."""
-        self.subscribed = set()
-        self.pattern = None
-        self.assignment.drop(list(self.positions))
-        self.cluster.topics = set()
-        self.fetcher.wake()
+    def subscribed_topics(self) -> frozenset[str]:
+        """Returns the topics of the subscription. With a pattern, these are the topics that currently match."""
+        subscription = self.subscription
+        if subscription.pattern is None:
+            return subscription.topics
+        return self.cluster.cache.matching_topics(
+            subscription.pattern, internal=not self.config.exclude_internal_topics
+        )
 
     @property
-    def is_subscribed(self) -> bool:
-        """True if the consumer has subscribed to topics, and not called assign()."""
-        return bool(self.subscribed) or self.pattern is not None
+    def is_leaving(self) -> bool:
+        """True while the consumer leaves its group after `unsubscribe`."""
+        return self._pending_leaves > 0
+
+    @property
+    def has_assignment(self) -> bool:
+        """False while the consumer waits for the partitions of its subscription."""
+        subscription = self.subscription
+        if not subscription.is_automatic:
+            return True
+        if self.is_leaving:
+            return False
+        if self.group is not None and self.group.rebalance.is_announcing:
+            return True
+        if self._started is subscription and (self.group is None or self.group.is_stable):
+            return True
+        return subscription.pattern is None and subscription.topics == {topic for topic, _ in list(self.positions)}
+
+    @property
+    def has_positions(self) -> bool:
+        """False while the consumer looks up where to begin in one of its partitions."""
+        positions = list(self.positions.values())
+        return all(position.position is not None or position.error is not None for position in positions)
+
+    def change(self, subscription: Subscription) -> None:
+        """Reads what the subscription says from now on. Partitions that stay keep their positions."""
+        dropped = self._dropped_by(subscription)
+        if self.group is not None:
+            self.group.commit_finished(dropped)
+        self._start_offsets.change(subscription)
+        self.assignment.drop(dropped)
+        start = self._start_offsets.start if self.group is None else PartitionPosition.await_committed
+        self.assignment.add(subscription.partitions, start)
+        self._watch_subscription()
+        self.loop.call_soon_threadsafe(self._on_new_subscription, subscription)
+        self.wake()
+
+    def unsubscribe(self) -> Steps:
+        """Stops reading at once. Returns the steps that leave the group, which the caller must run."""
+        owned = set() if self.is_leaving else set(self.positions)
+        self.change(Subscription())
+        if self.group is not None:
+            self._pending_leaves += 1
+            self.group.commit_finished(owned)
+        return self._leave(owned)
+
+    def _leave(self, owned: set[TopicPartition]) -> Steps:
+        if self.group is None:
+            return
+        try:
+            yield from self.group.close_steps("the consumer has unsubscribed", autocommit=False, owned=owned)
+        finally:
+            self._pending_leaves -= 1
+            if not self.is_closing and not self.loop.is_closed():
+                self._watch_subscription()  # the program may have subscribed again
+
+    def _dropped_by(self, subscription: Subscription) -> list[TopicPartition]:
+        """Returns the partitions that a new subscription takes away at once."""
+        assigned = list(self.positions)
+        if self.group is not None and not self.subscription.is_manual:
+            # The group has assigned them. They stay until its next step, in which the listener can commit them.
+            return assigned if subscription.is_manual else []
+        if subscription.is_manual:
+            return sorted(set(assigned) - set(subscription.partitions))
+        return [partition for partition in assigned if not subscription.includes(partition.topic)]
+
+    def _watch_subscription(self) -> None:
+        subscription = self.subscription
+        self.cluster.topics = None if subscription.pattern is not None else set(subscription.topics)
+        if subscription.pattern is not None:
+            self.cluster.refreshed_at_ms = -1  # the last response may have covered only some topics
+        if self.group is not None and subscription.is_automatic and not self.is_leaving and not self.is_closing:
+            self.group.subscribe(subscription)  # after the above, as a group leader adds the topics of other members
+        self._look_up_committed()
+        self.loop.call_soon_threadsafe(self._look)
+        self.fetcher.wake()
+
+    def _look_up_committed(self) -> None:
+        if self.group is not None:
+            self.group.look()
 
     def _follow_subscription(self) -> None:
-        """Without a group: assigns new partitions of the subscribed topics."""
-        if self.pattern is not None:
-            matching = self.cluster.cache.matching_topics(
-                self.pattern, internal=not self.config.exclude_internal_topics
-            )
-            self.subscribed = set(matching)
-        if self.group is not None:
-            if self.is_subscribed and self._misses_topics:
-                # A topic was deleted, or this member is the group leader and another member reads a topic that does not
-                # exist yet.
-                self._look()
+        """Reacts to new metadata. Without a group, it assigns the new partitions of the subscribed topics."""
+        if not self.subscription.is_automatic:
             return
-        added = False
-        for name in sorted(self.subscribed):
-            info = self.cluster.cache.topic(name)
-            if info is None:
-                continue
-            # Partitions that are added later are read from the start, so that no record is missed.
-            reset = EARLIEST if name in self._assigned_once else self._initial_reset()
-            found = [TopicPartition(name, partition.partition) for partition in info.partitions]
-            added |= self.assignment.add(found, reset=reset, awaits_committed=False)
-            self._assigned_once.add(name)
-        if added:
-            self.fetcher.wake_here()
-            self._on_data()
+        if self._misses_topics:
+            # A topic was deleted, or this member is the group leader and another member reads a topic that does not
+            # exist yet.
+            self._look()
+        if self.group is not None:
+            return
+        topics = filter(None, map(self.cluster.cache.topic, sorted(self.subscribed_topics())))
+        partitions = [TopicPartition(topic.name, info.partition) for topic in topics for info in topic.partitions]
+        if self.assignment.add(partitions, self._start_offsets.start):
+            self._on_group()
 
     def _on_group(self) -> None:
         """Called if the group needs the user's thread, or if positions have become known."""
         self.fetcher.wake_here()
         self._on_data()
 
-    def _initial_reset(self) -> int | None:
-        return {"earliest": EARLIEST, "latest": LATEST}.get(self.config.auto_offset_reset)
-
     def of(self, partition: Partition) -> PartitionPosition:
-        """Returns the position of an assigned partition. :raises IllegalStateError: it is not assigned"""
-        position = self.positions.get(TopicPartition(*partition))
+        """Returns the position of an assigned partition.
+
+        :raises IllegalStateError: it is not assigned
+        """
+        position = self.positions.get(checked_partition(partition, "partition"))
         if position is None:
             raise IllegalStateError(f"{TopicPartition(*partition)} is not assigned to this consumer")
         return position
@@ -225,65 +226,58 @@ class ConsumerCore:
             for position in found:
                 position.paused = paused
         self.fetcher.wake()
+        self.wake()
 
     # --- reading --------------------------------------------------------------------------------------------------
 
-    def take(self, records_max: int, taken: Taken) -> Polled:
-        """Returns up to `records_max` fetched records, taking partitions in turn. Never waits. Stores in `taken` where
-        the partitions were, for `take_back`.
-        """
-        if self.closed:
-            raise IllegalStateError(self.closed_reason)
-        if self._refused is not None:
-            error, self._refused = self._refused, None
-            self._loop.call_soon_threadsafe(self._look)  # in case the user continues anyway
-            raise error
-        # With the garbage collector running, a poll took 50% longer.
-        polled = without_collector(partial(self._take, records_max, taken))
-        return self._deserialized(polled) if self._deserializes else polled
+    def wake(self) -> None:
+        """Makes all polls and loops look at the consumer again. It can be called from any thread."""
+        self.callers.timer.expire()
+        self.loop.call_soon_threadsafe(self._on_data)
 
-    def _take(self, records_max: int, taken: Taken) -> Polled:
-        polled: Polled = {}
-        taken.clear()
-        remaining, reader = records_max, self.new_reader()
-        room = False  # True if data was used up, so that more can be fetched
-        with self.lock:
-            for topic_partition in list(self.assignment.order):
-                position = self.positions.get(topic_partition)
-                if position is None:
-                    continue
-                if position.is_held:
-                    position.go_back()
-                    room = True
-                if not position.has_data:
-                    continue
-                before = taken[topic_partition] = Place.of(position)
-                try:
-                    found = position.take(remaining, reader, check_crc=self.config.check_crcs)
-                except KafkaError as error:
-                    if position.awaits_committed and self.group is not None:
-                        # Look up the committed offset again. The last attempt failed, and its error is raised now.
-                        self._loop.call_soon_threadsafe(self.group.look)
-                    if polled:
-                        position.error = error  # for the next poll, after the records before it
-                        break
-                    raise
-                taken[topic_partition] = before._replace(moves=position.moves)
-                room |= position.wants_data
-                if found:
-                    polled[topic_partition] = found
-                    remaining -= len(found)
-                # A partition that was read goes to the end of the line.
-                self.assignment.order.remove(topic_partition)
-                self.assignment.order.append(topic_partition)
-                if remaining <= 0 or reader.is_full:
-                    break
-        if room:
-            self.fetcher.wake()
-        # Freeing the previous records only now makes up for the new ones in the garbage collector's count. Otherwise it
-        # would run after every poll.
-        self._last_polled = polled
-        return polled
+    def poll_begins(self, caller: Caller) -> None:
+        """Notes that the caller has finished its records and waits for more."""
+        self.callers.timer.expire()
+        caller.is_polling = True
+        caller.loop.position = None
+        self.callers.finish(caller)
+        if self.group is not None:
+            self.group.poll_begins()
+
+    def poll_ends(self, caller: Caller) -> None:
+        """Notes that the caller goes back to work."""
+        caller.is_polling = False
+        caller.loop.read_at_s = time.monotonic()
+        if self.group is not None:
+            self.group.poll_ends()
+
+    def allow_loops(self) -> None:
+        """Lets loops hand out records for a moment without polling, because a poll has just served the group."""
+        self.callers.timer.restart()
+        if self.woken or self.is_closing:  # a listener or another thread has called while the group was served
+            self.callers.timer.expire()
+
+    def raise_pending(self) -> None:
+        """Raises what a poll must report in place of records: a wakeup, or that the brokers refuse this client."""
+        if self.woken:
+            self.woken = False
+            raise WakeupError("wakeup() was called")
+        error = self._refused
+        if error is not None:
+            self._refused = None
+            self.loop.call_soon_threadsafe(self._look)  # in case the user continues anyway
+            raise error
+
+    def wait_s(self, remaining_s: float, only: Only) -> float:
+        """Returns how long a poll that has found no record may sleep, unless something wakes it."""
+        if self.woken or self.is_closing or self._refused is not None or self.fetched.has_data(only):
+            return 0.0
+        if self.group is None:
+            return remaining_s
+        if self.group.has_work:
+            return 0.0
+        commit_due_s = self.group.auto_commit_due_in_s()
+        return remaining_s if commit_due_s is None else min(remaining_s, commit_due_s)
 
     def forget_after_fork(self) -> None:
         """Called in a child process: the thread of the event loop exists only in the parent, so no record would ever
@@ -291,114 +285,71 @@ class ConsumerCore:
         """
         self.closed = True
         self.closed_reason = f"this consumer was created before a fork; {FORK_ADVICE}"
-
-    def take_back(self, taken: Taken) -> None:
-        """Puts back the records that `take` took but poll() did not return. They are read again and not committed.
-
-        Ctrl-C, or an exception from any signal handler, can interrupt poll() between any two steps.
-        """
-        with self.lock:
-            for topic_partition, place in taken.items():
-                position = place.position
-                if self.positions.get(topic_partition) is position and position.moves == place.moves:
-                    position.take_back(place.offset, place.epoch)
-                if topic_partition in self.positions and topic_partition not in self.assignment.order:
-                    self.assignment.order.append(topic_partition)
-        if taken:
-            self.fetcher.wake()
-
-    def _deserialized(self, polled: Polled) -> Polled:
-        """Returns the records with deserialized keys and values.
-
-        If the user's function raises an exception for a record, the partition goes back to this record and is read
-        first in the next poll, which raises the exception. This way, the records before it are not lost, and the user
-        can seek past it.
-        """
-        made: Polled = {}
-        assert self.deserializer is not None
-        deserialize = self.deserializer.deserialize
-        for topic_partition, records in polled.items():
-            done: list[ConsumerRecord] = []
-            for record in records:
-                try:
-                    done.append(deserialize(record))
-                except Exception:  # a user's function can raise anything
-                    self._read_first(topic_partition, record.offset)
-                    if not made and not done:
-                        raise  # poll() puts back what was taken of the other partitions
-                    break
-            if done:
-                made[topic_partition] = done
-        return made
-
-    def _read_first(self, topic_partition: TopicPartition, offset: int) -> None:
-        with self.lock:  # the other partitions keep their order
-            self.positions[topic_partition].take_back(offset, None)
-            self.assignment.order.sort(key=topic_partition.__ne__)
-        self.fetcher.wake()
-
-    async def deserialized_async(self, polled: Polled, taken: Taken) -> Polled:
-        """Like `_deserialized`, for deserializers that must be awaited.
-
-        Other tasks run meanwhile, and may commit or seek. So the positions stay before the records until all are
-        deserialized, and the records of a partition that was moved or paused are dropped.
-        """
-        assert self.deserializer is not None
-        ends = {name: Place.of(taken[name].position) for name in polled}
-        for name, records in polled.items():
-            ends[name].position.position, ends[name].position.position_epoch = records[0].offset, None
-            ends[name].position.is_held = True
-        made: Polled = {name: [] for name in polled}
-        errors: dict[TopicPartition, Exception] = {}
-        for name, records in polled.items():
-            try:
-                for record in records:
-                    made[name].append(await self.deserializer.deserialize_async(record))
-            except Exception as error:  # noqa: BLE001  # a user's function can raise anything
-                errors[name] = error
-        kept = [name for name, end in ends.items() if self._is_still_at(name, end)]
-        for name in kept:
-            position = ends[name].position
-            position.position, position.position_epoch, position.is_held = ends[name].offset, ends[name].epoch, False
-            position.follow_reset()
-        failed = [name for name in kept if name in errors]
-        for name in reversed(failed):
-            self._read_first(name, polled[name][len(made[name])].offset)
-        made = {name: made[name] for name in kept if made[name]}
-        if failed and not made:
-            raise errors[failed[0]]
-        return made
-
-    def _is_still_at(self, topic_partition: TopicPartition, place: Place) -> bool:
-        position = place.position
-        return self.positions.get(topic_partition) is position and position.moves == place.moves and not position.paused
-
-    @property
-    def has_data(self) -> bool:
-        waits = self.closed or self.woken or self._refused is not None
-        return waits or any(position.has_data for position in list(self.positions.values()))
+        self.callers.timer.expire()
 
     # --- on the event loop ----------------------------------------------------------------------------------------
 
-    async def begin(self, topics: Collection[str]) -> None:
-        """Subscribes to the topics that were passed to the constructor, after a first attempt to get metadata.
+    async def connect(self) -> bool:
+        """Makes a first attempt to find the subscribed topics, and where they end. Returns False if no broker responds.
 
-        :raises WrongPortError: the bootstrap servers are addresses for Kafka clients
+        Without a subscription, it asks which partitions all topics have, for `known_partitions`.
+
+        :raises WrongPortError: the bootstrap servers are not Klamm's
         :raises SaslAuthenticationFailedError: user or password are wrong
         """
-        if topics:
-            self.subscribe(topics)
-            await asyncio.sleep(0)  # gives the group a chance to notice
+        await asyncio.sleep(0)  # lets the callbacks of `change` run
+        try:
+            if self.subscription.is_empty:
+                self._counts_at_start = await self.cluster.partition_counts()
+            else:
+                await self._refresh_subscribed()
+        except NEVER_CONNECTED:
+            raise
+        except KafkaError as error:
+            logger.warning("metadata_refresh_failed error=%s", error)
+            return False
+        if self._starting is not None:
+            await asyncio.wait([self._starting], timeout=_START_OFFSETS_WAIT_S)
+        return True
+
+    async def _refresh_subscribed(self) -> None:
+        topics = self.subscription.topics
+        await self.cluster.refresh(topics, every=not topics)
+
+    def _on_new_subscription(self, subscription: Subscription) -> None:
+        if self._starting is not None:
+            self._starting.cancel()
+        needs_end = subscription.is_manual and self.config.auto_offset_reset == "latest"
+        if not self.closed and (subscription.is_automatic or needs_end):
+            self._starting = self.loop.create_task(self._find_start(subscription))
+
+    async def _find_start(self, subscription: Subscription) -> None:
+        """Finds out which partitions a new subscription has, and what "latest" is for them."""
+        backoff = Backoff(self.cluster.random, initial_ms=50)
+        while True:
             try:
-                await self.cluster.refresh()
+                await self._refresh_subscribed()
+                break
             except NEVER_CONNECTED:
-                raise
+                return  # `_keep_looking` reports it
             except KafkaError as error:
-                logger.warning("metadata_refresh_failed error=%s", error)
+                logger.debug("metadata_refresh_failed error=%s", error)
+            await asyncio.sleep(backoff.next_ms() / 1000)
+        self._start_offsets.note_topics(subscription, self.subscribed_topics())
+        self._follow_subscription()
+        self._started = subscription
+        self._on_group()
+        if self.config.auto_offset_reset != "latest" or subscription.is_manual:
+            return
+        if self.group is not None:
+            await self._start_offsets.note_end_offsets(self.fetcher.isolation_level)
+        else:
+            with suppress(KafkaError):  # a poll reports it
+                await self.wait_for_positions(list(self.positions))
 
     def _look(self) -> None:
-        if self._looking is None or self._looking.done():
-            self._looking = self._loop.create_task(self._keep_looking())
+        if not self.closed and (self._looking is None or self._looking.done()):
+            self._looking = self.loop.create_task(self._keep_looking())
 
     async def _keep_looking(self) -> None:
         """Requests metadata until all subscribed topics exist. A topic can be created after its consumer."""
@@ -429,7 +380,7 @@ class ConsumerCore:
 
         Topics that a group leader only watches for other members are ignored.
         """
-        wanted = self.subscribed or {each.topic for each in tuple(self.positions)}
+        wanted = self.subscription.topics
         errors = (self._error_of_hidden(name) for name in self._missing_topics() if name in wanted)
         return next(filter(None, errors), None)
 
@@ -447,7 +398,9 @@ class ConsumerCore:
 
     @property
     def _misses_topics(self) -> bool:
-        return self.cluster.refreshed_at_ms < 0 if self.pattern is not None else bool(self._missing_topics())
+        if self.subscription.pattern is not None:
+            return self.cluster.refreshed_at_ms < 0
+        return bool(self._missing_topics())
 
     def _missing_topics(self) -> list[str]:
         return [name for name in self.cluster.topics or () if self.cluster.cache.topic(name) is None]
@@ -467,6 +420,23 @@ class ConsumerCore:
             if self.cluster.clock.monotonic_ms() >= deadline_ms:
                 raise KafkaTimeoutError(f"timed out while looking up the position of {TopicPartition(*partition)}")
             await asyncio.sleep(0.002)
+
+    async def wait_for_positions(self, partitions: Iterable[Partition]) -> None:
+        """Waits until the position of each of these partitions is known."""
+        for partition in partitions:
+            await self.position(partition, None)
+
+    async def seek_to_committed(
+        self, group: ConsumerGroup, partitions: list[TopicPartition]
+    ) -> dict[TopicPartition, int | None]:
+        """Moves those of the partitions that have a committed offset there. Returns the committed offsets."""
+        await group.offsets.answered()
+        committed = await group.offsets.fetch(partitions, self.config.default_api_timeout_ms) if partitions else {}
+        offsets: dict[TopicPartition, int | None] = dict.fromkeys(partitions)
+        for partition, entry in committed.items():
+            self.seek(partition, entry.offset, leader_epoch=entry.leader_epoch)
+            offsets[partition] = entry.offset
+        return offsets
 
     async def offsets(
         self, timestamps: Mapping[TopicPartition, int], timeout_ms: float | None
@@ -491,25 +461,51 @@ class ConsumerCore:
     async def partitions_for_topic(self, topic: str) -> set[int] | None:
         if self.cluster.cache.topic(topic) is None:
             await self.cluster.refresh((topic,))
+        return self.known_partitions(topic)
+
+    def known_partitions(self, topic: str) -> set[int] | None:
+        """Returns the partitions of a topic from the last metadata, or None if it is unknown."""
         info = self.cluster.cache.topic(topic)
-        if info is None:
-            if error := self._error_of_hidden(topic):
-                raise error
-            return None
-        return {partition.partition for partition in info.partitions}
+        if info is not None:
+            return {partition.partition for partition in info.partitions}
+        if error := self._error_of_hidden(topic):
+            raise error
+        if topic in self._counts_at_start and topic not in self.cluster.cache.topic_errors:
+            return set(range(self._counts_at_start[topic]))
+        return None
 
     async def topics(self) -> set[str]:
         await self.cluster.refresh(every=True)
         return self.cluster.cache.topic_names()
 
+    def begin_to_close(self) -> None:
+        """Ends all polls and loops. It can be called from any thread."""
+        self.is_closing = True
+        self.wake()
+
+    async def abandon(self) -> None:
+        """Closes a consumer that the program has dropped, without calling the user's functions."""
+        self.is_closing = True
+        try:
+            if self.group is not None:
+                reason = "the consumer was forgotten"
+                for step in self.group.close_steps(reason, autocommit=True, timeout_ms=ABANDON_TIMEOUT_MS):
+                    if isinstance(step, OnLoop):
+                        await step.call()
+        except Exception:
+            logger.exception("consumer_close_failed")
+        finally:
+            await self.close()
+
     async def close(self) -> None:
-        self.closed = self.ended = True
-        self._last_polled = {}
-        for position in list(self.positions.values()):
-            position.moves += 1  # ends an iteration over its records
+        self.closed = True
+        self.is_closing = True
+        self.assignment.drop(list(self.positions))
+        self.fetched.close()
+        self.callers.close()
         if self.reads is not None:
             self.reads.closed = True
-        await end_tasks(self._looking)
+        await end_tasks(self._looking, self._starting)
         if self.group is not None:
             await self.group.close()
         await self.fetcher.close()

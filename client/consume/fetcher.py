@@ -120,7 +120,7 @@ class Fetcher:
                     self._on_topic_recreated(position)
                 if position.reset is not None and position.error is None:
                     to_reset[topic_partition] = position.reset
-                if not position.wants_data or room <= 0 or is_recreated:
+                if not position.wants_data or (room <= 0 and not position.is_awaited) or is_recreated:
                     continue
                 if leader is None:
                     leaderless = True
@@ -234,6 +234,8 @@ class Fetcher:
                 self._truncated(position, response)
                 return
             position.end_offset = response.last_stable_offset if self.isolation_level else response.high_watermark
+            position.last_stable_offset = response.last_stable_offset
+            position.fetched_at_ms = self._clock.wall_ms()
             if records := response.records:  # each access makes a copy
                 self._turn += 1
                 position.turn = self._turn

@@ -94,12 +94,18 @@ class PartitionPosition:
         self.paused = False
         self.generation = generation
         self.moves = 0  # grows with each change of position other than reading
-        self.is_held = False  # True while taken records are returned one by one, so that `position` is behind them
+        # Records that were read from their batches but not returned yet, in reverse order. `position` is before them.
+        self.held: list[ConsumerRecord] = []
+        self._after_held: Checkpoint | None = None  # where reading continues after them
+        self.is_awaited = False  # True if a read waits for this very partition, so that a full buffer must not delay it
+        self.is_dropped = False  # True once the partition is no longer assigned
         self.fetching: int | None = None  # the broker that a fetch was sent to, until it responds
         self.retry_at_ms = 0
         self.turn = 0  # set to the highest value of all partitions when a fetch returns data
         self.error: KafkaError | None = None  # raised by poll() after all records before it were returned
         self.end_offset: int | None = None  # as of the last fetch: the high watermark, or the last stable offset
+        self.last_stable_offset: int | None = None  # as of the last fetch
+        self.fetched_at_ms: int | None = None  # the wall time of the last fetch
         self._chunks: deque[Chunk] = deque()
         self._batch: OpenBatch | None = None
 
@@ -108,9 +114,14 @@ class PartitionPosition:
         return sum(chunk.size_bytes for chunk in self._chunks)
 
     @property
+    def is_held(self) -> bool:
+        """True if the batches have been read beyond `position`."""
+        return self._after_held is not None
+
+    @property
     def has_data(self) -> bool:
         """True if `take` may return records or raise an error."""
-        return not self.paused and (bool(self._chunks) or self.error is not None)
+        return not self.paused and (bool(self._chunks) or self._after_held is not None or self.error is not None)
 
     @property
     def wants_data(self) -> bool:
@@ -137,7 +148,8 @@ class PartitionPosition:
         nothing: deque[Chunk] = deque()  # no calls from here on, so that Ctrl-C cannot interrupt the change half-way
         self.generation += 1
         self.moves += 1
-        self.is_held = False
+        self.held = []
+        self._after_held = None
         self.position = self.fetch_offset = offset
         self.position_epoch = None
         self.checkpoint = checkpoint
@@ -152,9 +164,36 @@ class PartitionPosition:
         self._chunks = nothing
         self._batch = None
 
-    def go_back(self) -> None:
-        """Fetches records again that were taken but not returned, because the user stopped iterating."""
-        self._return_to(self.position, self.position_epoch)
+    def drop(self) -> None:
+        """Notes that the partition is no longer assigned, which ends a loop over its records."""
+        self.held = []
+        self.moves += 1
+        self.is_dropped = True
+
+    def hold(self, records: list[ConsumerRecord], epoch: int | None) -> None:
+        """Keeps the records that `take` has just returned, and moves `position` back to the first of them.
+
+        :param epoch: the leader epoch of the record before them, if known
+        """
+        assert self.position is not None
+        if self._after_held is None:
+            self._after_held = Checkpoint(self.position, self.position_epoch)
+        self.held += records[::-1]
+        self.position = records[0].offset
+        self.position_epoch = epoch
+
+    def take_held(self, records_max: int) -> list[ConsumerRecord]:
+        """Returns up to `records_max` of the held records, and moves `position` past them."""
+        records = self.held[-records_max:][::-1]
+        del self.held[-records_max:]
+        if self.held:
+            self.position = records[-1].offset + 1
+            self.position_epoch = records[-1].leader_epoch
+        elif self._after_held is not None:
+            self.position, self.position_epoch = self._after_held
+            self._after_held = None
+            self._follow_reset()
+        return records
 
     def take_back(self, offset: int | None, epoch: int | None) -> None:
         """Undoes `take`, because the records could not be returned: goes back to where the position was before."""
@@ -205,7 +244,7 @@ class PartitionPosition:
         self.last_fetched_epoch = None
         if self.checkpoint is None:
             self.checkpoint = Checkpoint(offset, None)
-        if not self._chunks:
+        if not self._chunks and not self.is_held:
             self._skip_to(offset)
 
     def out_of_range(self, reset: int) -> None:
@@ -234,6 +273,7 @@ class PartitionPosition:
             epoch = header.partition_leader_epoch
         if next_offset > self.fetch_offset:
             self._chunks.append(Chunk(data, self.fetch_offset, aborted))
+            self.is_awaited = False
             self.fetch_offset = next_offset
             self.last_fetched_epoch = epoch
 
@@ -244,7 +284,7 @@ class PartitionPosition:
         :raises KafkaError: an error of fetching, after all records before it were returned; if nothing says where to
             continue, it is raised again until a seek
         """
-        found: list[ConsumerRecord] = []
+        found = self.take_held(records_max) if self.is_held else []
         while len(found) < records_max and not reader.is_full:
             batch = self._batch or self._next_batch(reader, check_crc=check_crc)
             if batch is None:
@@ -295,10 +335,10 @@ class PartitionPosition:
                 return OpenBatch(self.topic_partition, header, _known_epoch(header), records)
             else:
                 self._chunks.popleft()
-        self.follow_reset()
+        self._follow_reset()
         return None
 
-    def follow_reset(self) -> None:
+    def _follow_reset(self) -> None:
         """Moves `position` to `fetch_offset` if all records before it were returned, because there may have been a
         reset.
         """

@@ -134,6 +134,14 @@ class ClusterClient:
         self._refreshing = asyncio.get_running_loop().create_task(self._refresh(topics, create))
         await shielded(self._refreshing)
 
+    async def partition_counts(self) -> dict[str, int]:
+        """Returns the number of partitions of each topic, and raises the errors of `refresh`.
+
+        The topics are not cached, because nothing would keep them up to date.
+        """
+        response = await self._first_metadata(MetadataRequest(all_topics=True))
+        return {topic.name: len(topic.partitions) for topic in response.topics if not topic.error_code}
+
     def pause_ms(self, wanted_ms: float) -> float:
         """Returns the delay before the next refresh: `wanted_ms`, or longer if there is much metadata.
 

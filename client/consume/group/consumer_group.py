@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 
 from ....proto.identifiers import TopicPartition
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
 from ...structs import OffsetAndMetadata
 from ..assignment import Assignment
+from ..callers import Callers
 from ..config import ConsumerConfig
+from ..start_offsets import StartOffsets
+from ..subscription import Subscription
 from .member import GroupMember
+from .member_state import MemberState
 from .offsets import CommitCallback, GroupOffsets
 from .rebalance import Rebalance, Steps
 
@@ -21,10 +24,18 @@ class ConsumerGroup:
     """Must be created on the event loop. Methods that are not coroutines can be called from the user's thread."""
 
     def __init__(
-        self, config: ConsumerConfig, cluster: ClusterClient, assignment: Assignment, on_data: Callable[[], None]
+        self,
+        config: ConsumerConfig,
+        cluster: ClusterClient,
+        assignment: Assignment,
+        callers: Callers,
+        start_offsets: StartOffsets,
+        on_data: Callable[[], None],
     ) -> None:
         assert config.group_id is not None
         self._config = config
+        self._assignment = assignment
+        self._callers = callers
         self._clock = cluster.clock
         self._loop = asyncio.get_running_loop()
         self.coordinator = CoordinatorClient(cluster, config.group_id)
@@ -34,6 +45,8 @@ class ConsumerGroup:
             cluster,
             self.coordinator,
             assignment,
+            callers=callers,
+            start_offsets=start_offsets,
             group_metadata=self.member.metadata_for_commit,
             on_refused=self.member.commit_refused,
             on_found=on_data,
@@ -43,9 +56,11 @@ class ConsumerGroup:
 
     # --- membership -----------------------------------------------------------------------------------------------
 
-    def subscribe(self, topics: Iterable[str], pattern: re.Pattern[str] | None) -> None:
+    def subscribe(self, subscription: Subscription) -> None:
         """Joins the group. If it has already joined and the subscription is new, the group rebalances."""
-        self._loop.call_soon_threadsafe(self.member.subscribe, frozenset(topics), pattern)
+        self.rebalance.listener = subscription.listener
+        self.member.last_poll_ms = self._clock.monotonic_ms()
+        self._loop.call_soon_threadsafe(self.member.subscribe, subscription.topics, subscription.pattern)
 
     def look(self) -> None:
         """Looks up the committed offsets of new partitions."""
@@ -58,7 +73,12 @@ class ConsumerGroup:
     def poll_ends(self) -> None:
         """poll() returns, and the user has `max_poll_interval_ms` to process the records."""
         self.member.last_poll_ms = self._clock.monotonic_ms()
-        self.member.polling = False
+        self.member.polling = self._callers.are_polling
+
+    @property
+    def is_stable(self) -> bool:
+        """True if the consumer has its partitions, and knows of no rebalance."""
+        return self.member.state is MemberState.STABLE
 
     @property
     def has_work(self) -> bool:
@@ -71,12 +91,25 @@ class ConsumerGroup:
         if self.member.needs_user:
             yield from self.rebalance.poll()
 
-    def close_steps(self, reason: str, *, autocommit: bool, timeout_ms: float | None = None) -> Steps:
-        """The steps of close() and unsubscribe() before the consumer stops reading."""
+    def close_steps(
+        self,
+        reason: str,
+        *,
+        autocommit: bool,
+        timeout_ms: float | None = None,
+        owned: set[TopicPartition] | None = None,
+    ) -> Steps:
+        """The steps of close() and unsubscribe() before the consumer stops reading.
+
+        :param owned: the partitions to revoke, by default those that are assigned when the steps begin
+        """
+        owned = set(self._assignment.positions) if owned is None else owned
         try:
-            yield from self.rebalance.leave(reason, autocommit=autocommit, timeout_ms=timeout_ms)
-        finally:
+            yield from self.rebalance.leave(owned, reason, autocommit=autocommit, timeout_ms=timeout_ms)
+        except Exception:  # not `finally`, where no step may be yielded if the caller was cancelled
             yield from self.rebalance.completed_commits()
+            raise
+        yield from self.rebalance.completed_commits()
 
     async def close(self) -> None:
         """Cancels all running operations."""
@@ -85,6 +118,11 @@ class ConsumerGroup:
         await self.coordinator.close()
 
     # --- commits --------------------------------------------------------------------------------------------------
+
+    def commit_finished(self, partitions: Collection[TopicPartition]) -> None:
+        """Starts an automatic commit for partitions that the program gives up."""
+        if offsets := self.offsets.finished(partitions):
+            self._loop.call_soon_threadsafe(self.offsets.begin, offsets)
 
     def due_auto_commit(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Returns the offsets to commit now, if `auto_commit_interval_ms` is over. They cover what earlier polls
@@ -96,7 +134,7 @@ class ConsumerGroup:
         if now_ms < self._next_auto_commit_ms:
             return {}
         self._next_auto_commit_ms = now_ms + self._config.auto_commit_interval_ms
-        return self.offsets.consumed()
+        return self.offsets.finished()
 
     def auto_commit_due_in_s(self) -> float | None:
         """Returns how long poll() may sleep until the next auto-commit."""

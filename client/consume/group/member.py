@@ -44,6 +44,8 @@ _JOIN_MARGIN_MS: Final = 5000
 """Added to the rebalance timeout that the coordinator gets, so that its response arrives before the client gives up (as
 in Kafka).
 """
+_SLOW_JOIN_S: Final = 10.0
+"""A join that takes longer gets a warning. A usual one waits 3 s for more members, or for the others' heartbeats."""
 _LEAVE_TIMEOUT_MS: Final = 2000
 _LEAVE_TIMEOUT_MS_MIN: Final = 100
 """The minimum, however little time close() has left. Otherwise the partitions would stay unassigned until the session
@@ -113,6 +115,11 @@ class GroupMember:
     def lost(self) -> bool:
         """True if other members may already own the partitions of this one."""
         return self._machine.lost
+
+    @property
+    def is_poll_overdue(self) -> bool:
+        """True if the program has not read for `max_poll_interval_ms`."""
+        return not self.polling and self._clock.monotonic_ms() - self.last_poll_ms >= self._config.max_poll_interval_ms
 
     @property
     def metadata(self) -> ConsumerGroupMetadata:
@@ -270,7 +277,24 @@ class GroupMember:
         age_ms = now_ms - self._cluster.refreshed_at_ms
         if age_ms >= self._config.metadata_max_age_ms and not self._refreshes:
             self._refresh_task = self._loop.create_task(self._refresh_and_rest())
+        was_member = bool(self._machine.member_id)
         self._act(self._machine.tick(now_ms))
+        if was_member and not self._machine.member_id:
+            logger.warning(
+                "max_poll_interval_exceeded group=%s: the program has not asked for records for %d ms, so this "
+                "consumer leaves its group; raise max_poll_interval_ms, or poll fewer records at a time",
+                self.group_id,
+                self._config.max_poll_interval_ms,
+            )
+
+    def _warn_of_slow_join(self) -> None:
+        logger.warning(
+            "group_join_slow group=%s: the group is probably waiting for a member that does not read, such as a "
+            "consumer that was not closed, an interrupted notebook cell or a killed program; `klamm groups describe "
+            "%s` lists the members",
+            self.group_id,
+            self.group_id,
+        )
 
     async def _join(self, instruction: SendJoin) -> None:
         config = self._config
@@ -285,6 +309,7 @@ class GroupMember:
             rebalance_timeout_ms=config.max_poll_interval_ms,
             reason=instruction.reason,
         )
+        warning = self._loop.call_later(_SLOW_JOIN_S, self._warn_of_slow_join)
         try:
             for assignor in config.partition_assignment_strategy:
                 try:
@@ -298,6 +323,8 @@ class GroupMember:
         except KafkaError as error:
             logger.info("group_join_failed group=%s error=%s", self.group_id, error)
             result = JoinResult(_code_of(error), str(error))
+        finally:
+            warning.cancel()
         self._coordinator.note(result.error)
         self._act(self._machine.join_answered(instruction.attempt, result, self._clock.monotonic_ms()))
 

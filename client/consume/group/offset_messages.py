@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from numbers import Integral
 from typing import TYPE_CHECKING, Self
 from uuid import UUID
 
 from ....proto import broker_pb2 as pb
-from ....proto.errors import ErrorCode, KafkaError, error_for
+from ....proto.errors import ArgumentTypeError, ErrorCode, IllegalArgumentError, error_for
 from ....proto.identifiers import NONE_ID, TopicPartition
 from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
 
@@ -28,7 +29,12 @@ class ConsumedOffset(OffsetAndMetadata):
     def of(cls, position: PartitionPosition) -> Self:
         """Returns the offset of a position that is known."""
         assert position.position is not None
-        consumed = cls(position.position, "", position.position_epoch)
+        return cls.at(position, position.position, position.position_epoch)
+
+    @classmethod
+    def at(cls, position: PartitionPosition, offset: int, leader_epoch: int | None) -> Self:
+        """Returns an offset in the log that a position reads."""
+        consumed = cls(offset, "", leader_epoch)
         consumed.topic_id = position.topic_id
         return consumed
 
@@ -42,29 +48,37 @@ def offsets_given(offsets: object) -> dict[TopicPartition, OffsetAndMetadata]:
     :raises KafkaError: they are not valid
     """
     if not isinstance(offsets, dict):
-        raise KafkaError(f"commit: the offsets must be a dict of TopicPartition to OffsetAndMetadata, not {offsets!r}")
+        raise IllegalArgumentError(
+            f"commit: the offsets must be a dict of TopicPartition to OffsetAndMetadata, not {offsets!r}"
+        )
     checked = {}
     for partition, entry in offsets.items():
         given = OffsetAndMetadata(entry) if isinstance(entry, int) else entry
         if not isinstance(given, tuple) or not 1 <= len(given) <= len(OffsetAndMetadata._fields):
-            raise KafkaError(f"commit: {entry!r} is not a valid OffsetAndMetadata")
+            raise IllegalArgumentError(f"commit: {entry!r} is not a valid OffsetAndMetadata")
         offset, metadata, leader_epoch = OffsetAndMetadata(*given)
         if isinstance(offset, bool) or not isinstance(offset, int) or not 0 <= offset < 2**63:
-            raise KafkaError(f"commit: the offset of {partition} must be a whole number of at least 0, not {offset!r}")
+            raise IllegalArgumentError(
+                f"commit: the offset of {partition} must be a whole number of at least 0, not {offset!r}"
+            )
         if not isinstance(metadata or "", str):
-            raise KafkaError(f"commit: the metadata of {partition} must be a string, not {metadata!r}")
+            raise ArgumentTypeError(f"commit: the metadata of {partition} must be a string, not {metadata!r}")
         # kafka-python uses -1 for an unknown epoch
         epoch = None if leader_epoch is None or leader_epoch < 0 else leader_epoch
-        checked[_partition(partition)] = OffsetAndMetadata(offset, metadata or "", epoch)
+        checked[checked_partition(partition, "commit")] = OffsetAndMetadata(offset, metadata or "", epoch)
     return checked
 
 
-def _partition(given: object) -> TopicPartition:
-    if isinstance(given, tuple) and len(given) == 2:
+def checked_partition(given: object, method: str) -> TopicPartition:
+    """Returns a partition that was passed to this method.
+
+    :raises ArgumentTypeError: it is not a topic and a partition number
+    """
+    if isinstance(given, tuple | list) and len(given) == 2:
         topic, number = given
-        if isinstance(topic, str) and isinstance(number, int) and 0 <= number < 2**31:
-            return TopicPartition(topic, number)
-    raise KafkaError(f"commit: {given!r} is not a valid TopicPartition")
+        if isinstance(topic, str) and isinstance(number, Integral) and 0 <= int(number) < 2**31:
+            return TopicPartition(topic, int(number))
+    raise ArgumentTypeError(f"{method}: {given!r} is not a valid TopicPartition")
 
 
 def fetched_offsets(response: pb.OffsetFetchResponse) -> dict[TopicPartition, OffsetAndMetadata]:

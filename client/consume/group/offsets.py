@@ -13,7 +13,6 @@ from collections import Counter, deque
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, Final, NamedTuple
-from uuid import UUID
 
 from ....proto import broker_pb2 as pb
 from ....proto import command_pb2 as cmd
@@ -22,7 +21,6 @@ from ....proto.errors import (
     ErrorCode,
     KafkaError,
     KafkaTimeoutError,
-    NoOffsetForPartitionError,
     RebalanceInProgressError,
     UnknownTopicOrPartitionError,
     error_for,
@@ -32,17 +30,18 @@ from ....transport.cancellation import end_tasks
 from ...network.backoff import Backoff
 from ...network.cluster_client import ClusterClient
 from ...network.coordinator import CoordinatorClient
-from ...structs import EARLIEST, LATEST, ConsumerGroupMetadata, OffsetAndMetadata
+from ...structs import ConsumerGroupMetadata, OffsetAndMetadata
 from ..assignment import Assignment
+from ..callers import Callers
 from ..config import ConsumerConfig
 from ..positions import Checkpoint, PartitionPosition
+from ..start_offsets import StartOffsets
 from .offset_messages import ConsumedOffset, Offsets, commit_request, fetched_offsets
 
 logger = logging.getLogger(__name__)
 
 CommitCallback = Callable[[dict[TopicPartition, OffsetAndMetadata], KafkaError | None], Any]
 
-_RESETS: Final = {"earliest": EARLIEST, "latest": LATEST}
 _LOOKS: Final = 5
 _NO_SUCH_TOPIC: Final = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 _NOT_OF_THE_GENERATION: Final = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION})
@@ -72,6 +71,8 @@ class GroupOffsets:
         coordinator: CoordinatorClient,
         assignment: Assignment,
         *,
+        callers: Callers,
+        start_offsets: StartOffsets,
         group_metadata: Callable[[], ConsumerGroupMetadata],
         on_refused: Callable[[ConsumerGroupMetadata, ErrorCode], None],
         on_found: Callable[[], None],
@@ -79,6 +80,9 @@ class GroupOffsets:
         self._config = config
         self._cluster = cluster
         self._coordinator = coordinator
+        self._assignment = assignment
+        self._callers = callers
+        self._start_offsets = start_offsets
         self._positions = assignment.positions
         self._lock = assignment.lock
         self._group_metadata = group_metadata
@@ -92,7 +96,6 @@ class GroupOffsets:
         self._resumable: tuple[pb.OffsetCommitRequest | None, asyncio.Task[None]] | None = None
         self.completed: deque[CompletedCommit] = deque()
         self.auto_commits = config.enable_auto_commit  # False once transactions commit the offsets
-        self._first_topic_ids: dict[str, UUID] = {}  # of the topics that this consumer began to read, by name
 
     async def close(self) -> None:
         """Cancels all running operations."""
@@ -111,6 +114,23 @@ class GroupOffsets:
                 for topic_partition, position in self._positions.items()
                 if position.position is not None and (partitions is None or topic_partition in partitions)
             }
+
+    def finished(self, partitions: Collection[TopicPartition] | None = None) -> dict[TopicPartition, OffsetAndMetadata]:
+        """Returns the offsets for an automatic commit, which end before the records that the program still works on.
+
+        The result is empty if auto-commit is off.
+        """
+        if not self.auto_commits:
+            return {}
+        offsets = self.consumed(partitions)
+        for position, in_progress in self._callers.in_progress().items():
+            consumed = offsets.get(position.topic_partition)
+            # A commit or a seek by the program itself is not undone.
+            checkpoint = position.checkpoint
+            offset = in_progress if checkpoint is None else max(in_progress, checkpoint.offset)
+            if consumed is not None and not position.is_dropped and offset < consumed.offset:
+                offsets[position.topic_partition] = ConsumedOffset.at(position, offset, None)
+        return offsets
 
     def committed(self, offsets: Offsets) -> None:
         """These offsets of the consumer's own positions were committed, so an aborted transaction goes back to them."""
@@ -331,6 +351,8 @@ class GroupOffsets:
         backoff = Backoff(self._cluster.random)
         found: dict[TopicPartition, OffsetAndMetadata] = {}
         failure: KafkaError | None = None
+        if self._assignment.subscription.is_manual:
+            await self.answered()  # the consumer may have dropped and committed these partitions a moment ago
         while waiting:
             try:
                 found = await self.fetch(waiting, self._config.request_timeout_ms)
@@ -345,22 +367,12 @@ class GroupOffsets:
         with self._lock:
             for topic_partition, position in waiting.items():
                 if position.awaits_committed:  # False if the user has called seek() in the meantime
-                    self._begin(topic_partition, position, found.get(topic_partition), failure)
+                    self._begin(position, found.get(topic_partition), failure)
         self._on_found()
 
     def _begin(
-        self,
-        topic_partition: TopicPartition,
-        position: PartitionPosition,
-        committed: OffsetAndMetadata | None,
-        failure: KafkaError | None,
+        self, position: PartitionPosition, committed: OffsetAndMetadata | None, failure: KafkaError | None
     ) -> None:
-        reset = _RESETS.get(self._config.auto_offset_reset)
-        topic = self._cluster.cache.topic(topic_partition.topic)
-        if reset is not None and topic is not None:
-            first_id = self._first_topic_ids.setdefault(topic_partition.topic, topic.topic_id)
-            if first_id != topic.topic_id:  # created again while this consumer reads: no record may be missed
-                reset = EARLIEST
         has_checkpoint = position.checkpoint is not None
         if committed is not None and not (has_checkpoint and position.sent_offset not in (None, committed.offset)):
             position.start_at(committed.offset, committed.leader_epoch)
@@ -368,11 +380,5 @@ class GroupOffsets:
             position.error = failure  # after poll() has raised it, the coordinator is asked again
         elif position.checkpoint is not None:  # a transaction was not committed
             position.start_at(*position.checkpoint)
-        elif reset is not None:
-            position.seek(None, reset=reset)
         else:
-            position.seek(None)
-            position.error = NoOffsetForPartitionError(
-                f"group {self._coordinator.name!r} has no committed offset for {topic_partition}, and "
-                "auto_offset_reset is 'none'"
-            )
+            self._start_offsets.start(position)

@@ -4,7 +4,7 @@ new ones.
 Each operation is written once for both consumers, as a generator of steps. A step is either work for the event loop to
 wait for, or a call of the user's listener. These rules apply:
 
-* Before partitions are revoked with auto-commit, the offsets of all returned records are committed, and no others. The
+* Before partitions are revoked with auto-commit, the offsets of all finished records are committed, and no others. The
   next owner skips nothing.
 * `on_partitions_revoked` is called before the partitions go, so that the user can still commit. No record of them is
   returned afterwards.
@@ -26,6 +26,7 @@ from ...network.system_clock import SystemClock
 from ...structs import ConsumerRebalanceListener
 from ..assignment import Assignment
 from ..config import ConsumerConfig
+from ..positions import PartitionPosition
 from .member import GroupMember
 from .member_state import MemberState
 from .offsets import GroupOffsets
@@ -73,6 +74,7 @@ class Rebalance:
         self._assignment = assignment
         self._on_assigned = on_assigned
         self.listener: ConsumerRebalanceListener | None = None
+        self.is_announcing = False  # True while the listener is told of a new assignment
         self._failure: BaseException | None = None  # an exception from the user's listener
         # Assigned partitions that the listener has not been told about completely, as the poll of an AsyncConsumer can
         # be cancelled.
@@ -95,20 +97,22 @@ class Rebalance:
                 break
         self._raise_failure()
 
-    def leave(self, reason: str, *, autocommit: bool, timeout_ms: float | None) -> Steps:
-        """Revokes all partitions and leaves the group. :raises KafkaError: a listener failed; the group was left"""
+    def leave(self, owned: set[TopicPartition], reason: str, *, autocommit: bool, timeout_ms: float | None) -> Steps:
+        """Revokes the owned partitions and leaves the group.
+
+        :raises KafkaError: a listener failed; the group was left
+        """
         deadline_ms = None if timeout_ms is None else self._clock.monotonic_ms() + timeout_ms
 
         def remaining_ms() -> float | None:
             return None if deadline_ms is None else max(0.0, deadline_ms - self._clock.monotonic_ms())
 
-        owned = set(self._assignment.positions)
         lost = self._member.lost
         if autocommit and not lost:
             yield from self._commit(owned, timeout_ms)
         if owned and self._member.topics is not None:
             yield from self._call_listener("on_partitions_lost" if lost else "on_partitions_revoked", owned)
-        self._assignment.drop(owned)
+        self._drop(list(self._assignment.positions))
         # This includes commits that nobody awaits. After leaving the group, no earlier generation may commit.
         yield OnLoop(lambda: self._offsets.settle(self._limit_ms(remaining_ms())))
         yield OnLoop(lambda: self._member.leave(reason, remaining_ms()))
@@ -126,15 +130,20 @@ class Rebalance:
         owned = set(self._assignment.positions)
         if lost:
             if owned:
+                logger.warning(
+                    "partitions_lost group=%s: this consumer was no longer a member and joins again; the records since "
+                    "its last commit are read again",
+                    member.group_id,
+                )
                 yield from self._call_listener("on_partitions_lost", owned)
-            self._assignment.drop(owned)
+            self._drop(owned)
         else:
             cooperative = member.is_cooperative
             revoked = {partition for partition in owned if not cooperative or not member.fits(partition.topic)}
             yield from self._commit(owned)
             if revoked or not cooperative:
                 yield from self._call_listener("on_partitions_revoked", revoked)
-            self._assignment.drop(revoked)
+            self._drop(revoked)
         yield OnLoop(lambda: member.prepared(lost=lost))
 
     def _take_over(self) -> Steps:
@@ -154,21 +163,35 @@ class Rebalance:
             # Partitions that were revoked need another rebalance to get to their new owner (KIP-429). This must be
             # requested here: if the step is interrupted, the next poll would not know about it.
             yield OnLoop(lambda: member.rejoin("partitions were revoked"))
-            self._assignment.drop(revoked)
+            self._drop(revoked)
         self._unannounced = added
-        self._assignment.add(sorted(added), reset=None, awaits_committed=True)
+        if self._owns_assignment:
+            self._assignment.add(sorted(added), PartitionPosition.await_committed)
         member.notify_assignor(sorted(assigned))
         logger.info("group_assigned group=%s added=%s revoked=%s", member.group_id, sorted(added), sorted(revoked))
         self._on_assigned()  # before the listener is called, because it may ask for positions
-        yield from self._call_listener("on_partitions_assigned", added)
+        try:
+            self.is_announcing = True
+            yield from self._call_listener("on_partitions_assigned", added)
+        finally:
+            self.is_announcing = False
         self._unannounced = set()
         yield OnLoop(member.completed)
 
+    @property
+    def _owns_assignment(self) -> bool:
+        """False after `assign`. An asyncio program can call that while the consumer is still leaving its group."""
+        return not self._assignment.subscription.is_manual
+
+    def _drop(self, partitions: Collection[TopicPartition]) -> None:
+        if self._owns_assignment:
+            self._assignment.drop(partitions)
+
     def _commit(self, partitions: Collection[TopicPartition], timeout_ms: float | None = None) -> Steps:
-        """Commits the offsets of all returned records. A failure does not stop the rebalance; some records are then
+        """Commits the offsets of all finished records. A failure does not stop the rebalance; some records are then
         read again.
         """
-        offsets = self._offsets.consumed(partitions) if self._offsets.auto_commits else {}
+        offsets = self._offsets.finished(partitions)
         if not offsets:
             return
         limit_ms = self._limit_ms(timeout_ms)

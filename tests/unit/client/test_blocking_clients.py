@@ -197,7 +197,7 @@ def test_a_consumer_that_a_function_made_and_forgot_leaves_its_group(
     gc.collect()
     consumer_module._close_at_exit()
     assert not cluster.groups.group("g").described().members
-    assert not cluster.groups.commits
+    assert {commit[3] for commit in cluster.groups.commits} == {0}, "its last record may not be finished"
 
 
 def test_many_threads_may_send(cluster: FakeCluster) -> None:
@@ -292,7 +292,7 @@ def test_only_a_consumer_that_was_closed_commits_the_last_records(
         consumer_module._close_at_exit()
     assert consumer._core.closed
     committed = cluster.groups.offsets.get(("g", "orders", 0))
-    assert (None if committed is None else committed[0]) == (1 if ending == "return" else None)
+    assert committed is not None and committed[0] == (1 if ending == "return" else 0)
 
 
 def test_a_blocking_call_in_a_callback_is_an_error_and_no_deadlock(cluster: FakeCluster) -> None:

@@ -161,7 +161,7 @@ def test_seek_into_the_middle_of_a_batch() -> None:
 @pytest.mark.parametrize("turns", range(5))
 def test_a_seek_holds_while_the_offset_to_begin_at_is_looked_up(turns: int) -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
-        await consumer.partitions_for_topic("orders")
+        await consumer.partitions_for("orders")
         consumer.assign([ORDERS])
         for _ in range(turns):
             await asyncio.sleep(0)
@@ -211,7 +211,7 @@ def test_position_follows_the_iteration_record_by_record() -> None:
 @pytest.mark.slow
 def test_iteration_ends_after_consumer_timeout_ms() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
-        await until(lambda: consumer._core.has_data)  # connecting may take longer than that
+        await until(lambda: consumer._core.fetched.has_data())  # connecting may take longer than that
         assert [record.offset async for record in consumer] == list(range(10))
 
     run(body, "orders", records=10, consumer_timeout_ms=200)
@@ -235,7 +235,7 @@ def test_pause_and_resume() -> None:
 def test_a_pause_while_iterating_holds_from_the_next_record_on() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         found = []
-        await until(lambda: consumer._core.has_data)
+        await until(lambda: consumer._core.fetched.has_data())
         async for record in consumer:
             found.append(record)
             consumer.pause(ORDERS)
@@ -299,8 +299,8 @@ def test_offsets_by_name_and_by_time() -> None:
         assert found[ORDERS] is not None and (found[ORDERS].offset, found[ORDERS].timestamp) == (5, 1005)
         assert found[one] is None
         assert await consumer.topics() == {"orders"}
-        assert await consumer.partitions_for_topic("orders") == {0, 1}
-        assert await consumer.partitions_for_topic("missing") is None
+        assert await consumer.partitions_for("orders") == {0, 1}
+        assert await consumer.partitions_for("missing") is None
         with pytest.raises(KafkaError, match="must be milliseconds since 1970"):
             await consumer.offsets_for_times({ORDERS: -1})
 
@@ -330,7 +330,7 @@ def test_a_topic_that_may_not_be_read_does_not_look_like_an_empty_one() -> None:
         cluster.hidden_topics.add("orders")
         refused = pytest.raises(TopicAuthorizationFailedError, match="topic 'orders': not allowed")
         with refused:
-            await consumer.partitions_for_topic("orders")
+            await consumer.partitions_for("orders")
         for begin in (lambda: consumer.subscribe(["orders"]), lambda: consumer.assign([ORDERS])):
             begin()
             with refused:
@@ -595,7 +595,7 @@ def test_a_pattern_finds_a_topic_that_is_made_later() -> None:
 
 def test_a_pattern_finds_its_topics_though_others_were_asked_for_just_now() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
-        assert await consumer.partitions_for_topic("other") is None
+        assert await consumer.partitions_for("other") is None
         consumer.subscribe(pattern="ord")
         await until(lambda: consumer.assignment() == {ORDERS})
 
@@ -691,10 +691,10 @@ def test_a_poll_that_is_called_off_takes_nothing_from_another() -> None:
         consumer.assign([ORDERS])
         core = consumer._core
         assert core is not None
-        await until(lambda: core.has_data)
+        await until(lambda: core.fetched.has_data())
         consumer.pause(ORDERS)
         waiting = asyncio.create_task(consumer.poll(60_000))
-        await asyncio.sleep(0)
+        assert await consumer.poll(10) == {}  # by now, the other poll waits
         consumer.resume(ORDERS)
         assert len((await consumer.poll(0))[TopicPartition(*ORDERS)]) == 10
         waiting.cancel()

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from harness.fake_broker import FakeCluster
@@ -22,6 +23,7 @@ from klamm.client import (
     OffsetAndMetadata,
     TopicPartition,
     WakeupError,
+    async_consumer,
 )
 from klamm.client.strategies.assignors import Assignor
 from klamm.proto.errors import (
@@ -64,7 +66,9 @@ class World:
         settings = {"bootstrap_servers": self.cluster.bootstrap_servers, "group_id": "g", **FAST, **arguments}
         consumer = AsyncConsumer(*topics, **settings)
         self.consumers.append(consumer)
-        await consumer.start()
+        # The other members only rebalance when the test polls them, so `start` must not wait for that.
+        with patch.object(async_consumer, "JOIN_WAIT_MS", 0):
+            await consumer.start()
         return consumer
 
     def committed(self, partition: TopicPartition) -> int | None:
@@ -200,10 +204,9 @@ def test_a_recreated_topic_is_read_from_its_first_record_also_after_a_rebalance(
         assert await consumer.position(P0) == 10
         world.cluster.create_topic("orders")
         fill(world.cluster, 0, 20)
-        await consumer.unsubscribe()
-        assert consumer._core is not None
-        await consumer._core.cluster.refresh()
-        consumer.subscribe(["orders"])
+        world.cluster.create_topic("refunds")
+        consumer.subscribe(["orders", "refunds"])
+        await consumer.topics()
         assert [record.offset for record in await read(20, consumer)] == list(range(20))
 
     run(body, partitions=1)
@@ -330,7 +333,7 @@ def test_what_the_program_failed_over_is_not_committed(error: Exception | None) 
                 assert len(await read(10, consumer)) == 10
                 if error is not None:
                     raise error
-        assert world.committed(P0) == (10 if error is None else None)
+        assert world.committed(P0) == (10 if error is None else 0)
         assert world.groups.calls["LeaveGroup"] == 1
 
     run(body, partitions=1)

@@ -1,0 +1,207 @@
+"""Takes fetched records from the partitions in turn, for polls and loops. Nothing in here waits for a broker.
+
+A position never passes a record that the program has not got. So records that are read from their batch early, for a
+loop or a deserializer, are held by their partition until they are handed out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from functools import partial
+
+from ...proto.build_info import IS_COMPILED
+from ...proto.errors import KafkaError
+from ...proto.identifiers import TopicPartition
+from ..consumer_record import ConsumerRecord, K, V
+from ..serialization.deserializer import RecordDeserializer
+from .assignment import Assignment
+from .batch_readers import CodecReader, CursorReader
+from .callers import Caller, Place
+from .collector import without_collector
+from .config import ConsumerConfig
+from .positions import BatchReader, PartitionPosition
+
+Polled = dict[TopicPartition, list[ConsumerRecord[V, K]]]
+Only = Collection[TopicPartition]
+"""The partitions that a read is limited to. If it is empty, all are read."""
+
+
+class FetchedRecords:
+    """The records that a consumer has fetched. Its methods are called in the user's thread."""
+
+    def __init__(
+        self, config: ConsumerConfig, assignment: Assignment, fetch: Callable[[], None], look_up: Callable[[], None]
+    ) -> None:
+        """Creates the buffer of one consumer.
+
+        :param fetch: makes the fetcher look at the positions again
+        :param look_up: looks up the committed offsets of the positions that wait for them
+        """
+        self.new_reader: Callable[[], BatchReader] = CursorReader if IS_COMPILED else CodecReader
+        self._config = config
+        self._assignment = assignment
+        self._fetch = fetch
+        self._look_up = look_up
+        self._last_polled: Polled = {}
+
+    def has_data(self, only: Only = ()) -> bool:
+        """Returns True if `take` may return records or raise an error."""
+        return any(self._is_readable(position, only) for position in list(self._assignment.positions.values()))
+
+    def take(self, caller: Caller, records_max: int, only: Only = ()) -> Polled:
+        """Returns up to `records_max` raw records, and moves the positions past them.
+
+        :raises KafkaError: a partition cannot be read
+        """
+        # With the garbage collector running, a poll took 50% longer.
+        return without_collector(partial(self._take, caller, records_max, only, hold=False))
+
+    def take_deserialized(
+        self, deserializer: RecordDeserializer, caller: Caller, records_max: int, only: Only = ()
+    ) -> Polled:
+        """Like `take`, with deserialized keys and values. It ends before the first record that cannot be read.
+
+        :raises BadRecordError: that record is the very first
+        """
+        held = self._hold(caller, records_max, only)
+        deserialized: Polled = {partition: [] for partition in held}
+        try:
+            for partition, records in held.items():
+                for record in records:
+                    deserialized[partition].append(deserializer.deserialize(record))
+        except KafkaError as error:
+            self._defer(error, partition, deserialized)
+        return self._hand_out(caller, held, deserialized)
+
+    async def take_deserialized_async(
+        self, deserializer: RecordDeserializer, caller: Caller, records_max: int, only: Only
+    ) -> Polled:
+        """Like `take_deserialized`, for a deserializer that must be awaited."""
+        held = self._hold(caller, records_max, only)
+        deserialized: Polled = {partition: [] for partition in held}
+        try:
+            for partition, records in held.items():
+                for record in records:
+                    deserialized[partition].append(await deserializer.deserialize_async(record))
+        except KafkaError as error:
+            self._defer(error, partition, deserialized)
+        return self._hand_out(caller, held, deserialized)
+
+    def peek(self, caller: Caller, only: Only = ()) -> ConsumerRecord | None:
+        """Returns the next raw record, if there is one, and directs the loop of the caller to its partition.
+
+        :raises KafkaError: a partition cannot be read
+        """
+        record = self._peek_at_held(caller, only)
+        if record is None and self._hold(caller, self._config.max_poll_records, only):
+            record = self._peek_at_held(caller, only)
+        return record
+
+    def take_back(self, caller: Caller) -> None:
+        """Puts back the records that a poll took but did not return. They are read again and not committed.
+
+        Ctrl-C, or an exception from any signal handler, can interrupt a poll between any two steps.
+        """
+        if not caller.taken:
+            return
+        with self._assignment.lock:
+            for place in caller.taken.values():
+                if place.position.moves == place.moves:
+                    place.position.take_back(place.offset, place.epoch)
+        caller.taken = {}
+        self._fetch()
+
+    def close(self) -> None:
+        """Frees the last records."""
+        self._last_polled = {}
+
+    def _is_readable(self, position: PartitionPosition, only: Only) -> bool:
+        partition = position.topic_partition
+        if not position.has_data or (only and partition not in only):
+            return False
+        # A member keeps the partitions of a topic that it no longer wants until the group has rebalanced.
+        return self._assignment.subscription.includes(partition.topic)
+
+    def _peek_at_held(self, caller: Caller, only: Only) -> ConsumerRecord | None:
+        with self._assignment.lock:
+            for position in self._assignment.positions.values():
+                if position.held and self._is_readable(position, only):
+                    caller.loop.position = position
+                    return position.held[-1]
+        return None
+
+    def _hold(self, caller: Caller, records_max: int, only: Only) -> Polled:
+        """Like `take`, but the partitions keep the records, and the positions stay before them."""
+        return without_collector(partial(self._take, caller, records_max, only, hold=True))
+
+    def _take(self, caller: Caller, records_max: int, only: Only, *, hold: bool) -> Polled:
+        polled: Polled = {}
+        remaining = records_max
+        reader = self.new_reader()
+        with self._assignment.lock:
+            should_fetch = self._ask_for(only)
+            for partition, position in list(self._assignment.order.items()):
+                if not self._is_readable(position, only):
+                    continue
+                before = caller.taken[partition] = Place.of(position)
+                try:
+                    records = position.take(remaining, reader, check_crc=self._config.check_crcs)
+                except KafkaError as error:
+                    if position.awaits_committed:
+                        self._look_up()  # again, because this is the error of the last attempt
+                    if not polled:
+                        raise
+                    position.error = error  # for the next poll, after the records before it
+                    del caller.taken[partition]
+                    break
+                caller.taken[partition] = before._replace(moves=position.moves)
+                if records:
+                    polled[partition] = records
+                    remaining -= len(records)
+                if records and hold:
+                    position.hold(records, before.epoch if records[0].offset == before.offset else None)
+                if hold or not records:
+                    del caller.taken[partition]  # at most, the position has passed markers and aborted records
+                should_fetch |= position.wants_data
+                self._assignment.order.move_to_end(partition)
+                if remaining <= 0 or reader.is_full:
+                    break
+        if should_fetch:
+            self._fetch()
+        # Freeing the previous records only now makes up for the new ones in the garbage collector's count. Otherwise it
+        # would run after every poll.
+        self._last_polled = polled
+        return polled
+
+    def _ask_for(self, only: Only) -> bool:
+        """Marks the partitions that a read names and that have no data. Returns True if there are any."""
+        named = (self._assignment.positions.get(partition) for partition in only)
+        empty = [position for position in named if position is not None and position.is_drained]
+        for position in empty:
+            position.is_awaited = True
+        return bool(empty)
+
+    def _defer(self, error: KafkaError, partition: TopicPartition, deserialized: Polled) -> None:
+        """Lets the next poll begin with the record that has failed. Raises its error if no records come before it."""
+        with self._assignment.lock:
+            if partition in self._assignment.order:
+                self._assignment.order.move_to_end(partition, last=False)
+        if not any(deserialized.values()):
+            raise error
+
+    def _hand_out(self, caller: Caller, held: Polled, deserialized: Polled) -> Polled:
+        """Moves the positions past the deserialized records, and returns them.
+
+        Other tasks run while a deserializer is awaited. A partition that they have read, moved or paused is left out.
+        """
+        polled: Polled = {}
+        with self._assignment.lock:
+            for partition, records in deserialized.items():
+                position = self._assignment.positions.get(partition)
+                if not records or position is None or not self._is_readable(position, ()):
+                    continue
+                if position.held and position.held[-1] is held[partition][0]:
+                    caller.taken[partition] = Place.of(position)
+                    position.take_held(len(records))
+                    polled[partition] = records
+        return polled

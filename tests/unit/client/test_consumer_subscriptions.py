@@ -1,0 +1,183 @@
+"""Where a consumer begins, and what happens to its positions when it starts, seeks and changes its subscription."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from harness.fake_broker import FakeCluster
+from klamm.client import AsyncConsumer, IllegalStateError, NoOffsetForPartitionError, TopicPartition
+from klamm.client.consume.group import member
+from unit.client.test_consumer import fill, offsets
+from unit.client.test_consumer_groups import FAST, P0, Listener, World, has, read, run, until
+from unit.client.test_consumer_loops import blocking
+from unit.client.test_interrupts import cluster as cluster
+
+pytestmark = pytest.mark.slow
+with_and_without_group = pytest.mark.parametrize("group_id", ["g", None])
+REFUNDS = TopicPartition("refunds", 0)
+
+
+def test_start_returns_with_partitions_also_for_a_second_member_in_the_same_task() -> None:
+    async def body(world: World) -> None:
+        settings = {"bootstrap_servers": world.cluster.bootstrap_servers, "group_id": "g", **FAST}
+        first = AsyncConsumer(**settings)
+        first.subscribe(pattern="ord")
+        async with first:
+            assert len(first.assignment()) == 4
+            assert first.partitions_for_topic("orders") == {0, 1, 2, 3}
+            async with AsyncConsumer("orders", **settings) as second:
+                assert len(second.assignment()) == 2
+
+    run(body)
+
+
+@with_and_without_group
+def test_latest_is_the_end_at_the_time_of_the_subscription(cluster: FakeCluster, group_id: str | None) -> None:
+    fill(cluster, 0, 5)
+    with blocking(cluster, group_id=group_id, auto_offset_reset="latest") as consumer:
+        fill(cluster, 0, 1)
+        assert next(consumer).offset == 5
+
+
+def test_a_rebalance_before_the_first_commit_skips_nothing() -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer("orders", auto_offset_reset="latest", enable_auto_commit=False)
+        await until(has(consumer, 1))
+        fill(world.cluster, 0, 3)
+        world.cluster.create_topic("refunds")
+        consumer.subscribe(["orders", "refunds"])
+        await until(has(consumer, 2))
+        assert offsets(await read(3, consumer)) == [10, 11, 12]
+
+    run(body, partitions=1)
+
+
+@with_and_without_group
+@pytest.mark.parametrize("how", ["topic", "pattern", "assign"])
+def test_latest_reads_all_of_a_topic_that_is_created_later(group_id: str | None, how: str) -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer(group_id=group_id, auto_offset_reset="latest", metadata_max_age_ms=100)
+        if how == "assign":
+            consumer.assign([REFUNDS])
+        else:
+            consumer.subscribe(**({"topics": ["refunds"]} if how == "topic" else {"pattern": "ref"}))
+        await consumer._core.connect()
+        world.cluster.create_topic("refunds")
+        fill(world.cluster, 0, 3, topic="refunds")
+        assert offsets(await read(3, consumer)) == [0, 1, 2]
+
+    run(body)
+
+
+@with_and_without_group
+def test_without_an_offset_reset_a_consumer_asks_for_a_seek(group_id: str | None) -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer("orders", group_id=group_id, auto_offset_reset="none")
+        with pytest.raises(NoOffsetForPartitionError):
+            await consumer.getone()
+        consumer.seek(P0, 4)
+        assert (await consumer.getone()).offset == 4
+
+    run(body, partitions=1)
+
+
+@with_and_without_group
+def test_a_topic_that_stays_keeps_its_position_and_one_that_goes_ends_at_once(
+    cluster: FakeCluster, group_id: str | None
+) -> None:
+    fill(cluster, 0, 10)
+    cluster.create_topic("refunds")
+    with blocking(cluster, group_id=group_id) as consumer:
+        assert next(consumer).offset == 0
+        consumer.subscribe(["orders", "refunds"])
+        assert next(consumer).offset == 1
+        consumer.subscribe(["refunds"])
+        fill(cluster, 0, 1, topic="refunds")
+        assert next(consumer).topic == "refunds"
+
+
+@pytest.mark.parametrize("then", ["subscribe", "assign"])
+def test_unsubscribe_need_not_be_awaited(then: str) -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer()
+        listener = Listener()
+        consumer.subscribe(["orders"], listener=listener)
+        await consumer.getone()
+        consumer.unsubscribe()
+        assert not consumer.assignment() and not consumer.subscription()
+        if then == "assign":
+            consumer.assign([P0])
+        else:
+            consumer.subscribe(["orders"])
+        assert offsets(await read(9, consumer)) == list(range(1, 10))
+        assert listener.calls[1:] == [("assigned", {P0}), ("revoked", {P0})]
+        await consumer.commit()
+        assert world.committed(P0) == 10
+
+    run(body, partitions=1)
+
+
+@with_and_without_group
+def test_a_seek_before_the_first_poll_applies(cluster: FakeCluster, group_id: str | None) -> None:
+    fill(cluster, 0, 5)
+    with blocking(cluster, group_id=group_id, auto_offset_reset="latest") as consumer:
+        consumer.seek_to_beginning()
+        assert next(consumer).offset == 0
+    with blocking(cluster, group_id=group_id) as consumer:
+        consumer.seek_to_end()
+        assert consumer.position(P0) == 5
+
+
+@with_and_without_group
+def test_a_seek_that_cannot_apply_raises(group_id: str | None) -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer(group_id=group_id)
+        with pytest.raises(IllegalStateError):
+            consumer.seek_to_beginning()
+        consumer.subscribe(["orders"])
+        with pytest.raises(IllegalStateError):
+            consumer.seek_to_end()
+
+    run(body)
+
+
+def test_seeks_can_be_awaited() -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer("orders")
+        await consumer.getone()
+        await consumer.commit({P0: 4})
+        await consumer.seek_to_end()
+        fill(world.cluster, 0, 1)
+        assert (await consumer.getone()).offset == 10
+        assert consumer.last_stable_offset(P0) == 11
+        assert await consumer.seek_to_committed() == {P0: 4}
+        assert (await consumer.getone()).offset == 4
+
+    run(body, partitions=1)
+
+
+def test_a_cancelled_read_without_records_takes_nothing_back() -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer("orders", fetch_max_wait_ms=10_000)
+        await consumer.getmany(timeout_ms=10_000, max_records=10)
+        position = consumer._core.positions[P0]
+        generation = position.generation
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(consumer.getone(), 0.02)
+        assert (position.position, position.generation) == (10, generation)
+
+    run(body, partitions=1)
+
+
+def test_a_join_that_waits_for_an_idle_member_says_so(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def body(world: World) -> None:
+        idle = await world.consumer("orders")
+        await idle.getone()
+        monkeypatch.setattr(member, "_SLOW_JOIN_S", 0.05)
+        await world.consumer("orders")
+        await until(lambda: "group_join_slow" in caplog.text)
+
+    run(body)
