@@ -31,6 +31,7 @@ from harness.threads_in_line import threads_in_line
 from klamm.broker.config import BrokerConfig
 from klamm.broker.rpc.connection_watch import ConnectionWatch
 from klamm.broker.server import BrokerServer
+from klamm.client.produce import lifetime
 from klamm.cluster.process.system_clock import SystemClock
 from klamm.cluster.settings.node_config import parse_properties
 from klamm.controller.config import ControllerConfig
@@ -396,6 +397,9 @@ def _bury(world: ClusterWorld) -> None:
             for task in tasks:
                 with contextlib.suppress(BaseException):
                     task.get_coro().close()
+        for core in list(lifetime._open):
+            if core.loop is loop:  # a killed producer, which the SDK would report during the next run
+                lifetime._forget(core)
         gc.collect()
     finally:
         asyncio._set_running_loop(None)
@@ -490,7 +494,9 @@ def _chance_and_time(loop: SimulatedLoop, seed: int) -> Iterator[None]:
         patches.enter_context(patch("klamm.proto.records.codec.DefaultRecordBatchBuilder", Builder))
         patches.enter_context(patch.object(os, "urandom", chance.randbytes))
         patches.enter_context(patch.object(os, "getpid", lambda: _PID))  # keeps the length of a file the same
-        patches.enter_context(patch("klamm.client.network.transport._first_pid", None))  # of real channels
+        patches.enter_context(patch("klamm.client.network.fork._refusal", None))  # of real channels
+        patches.enter_context(patch("klamm.client.network.fork._grpc_may_run", False))
+        patches.enter_context(patch("klamm.client.network.fork._connected", set()))
         for caller in ("transport", "login"):  # simulated calls have deadlines on the simulated clock
             patches.enter_context(patch(f"klamm.client.network.{caller}.is_wall_time_faked", lambda: False))
         patches.enter_context(patch.object(global_random, "_urandom", chance.randbytes))
