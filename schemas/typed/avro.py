@@ -1,7 +1,7 @@
 """Writes and reads a user's type as Avro, with fastavro.
 
 fastavro drops fields that the schema lacks, cuts off microseconds, rounds floats, and takes a datetime without a zone
-for local time. So every record is read back and compared before it is sent.
+for local time. So a record is read back and compared before it is sent, unless it fits its schema exactly.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import json
 from collections.abc import Callable
 from datetime import date, time
 from enum import Enum
+from functools import partial
 from io import BytesIO
 from typing import Any
 
@@ -22,6 +23,7 @@ from ..avro.parser import parse
 from ..avro.printer import text_of
 from ..avro.records import AvroCodec
 from ..schema import InvalidRecordError, InvalidSchemaError, Schema, SchemaType
+from .avro_fit import Fits, exact_fit
 
 _SEQUENCES = (list, tuple, set, frozenset)
 
@@ -37,25 +39,33 @@ class AvroEvents:
         if reader_schema is not None and reader_schema.type is SchemaType.AVRO:
             self._parsed_for_reader = _for_fastavro(parse(reader_schema).root)
         self._strict_codec = AvroCodec(self._root)  # much slower, but has limits, and its errors name the field
+        self._is_first = True
         types = _types_in(self._root)
         self._needs_limits = any(map(_is_unbounded, types))
         self._needs_classes = any(len(_records_of(inner)) > 1 for inner in types)
 
     def encoder(self) -> Callable[[Any], bytes]:
         """Returns the function that writes a value."""
-        return self._encode
+        return partial(self._encode, exact_fit(self._root))
 
-    def _encode(self, value: Any) -> bytes:
-        original = value if self._needs_classes else None
-        content = _prepared(self._model.to_python(value), original, self._root, self._root.root_path)
+    def _encode(self, fits_exactly: Fits, value: Any) -> bytes:
+        model = self._model
+        content = model.to_python(value)
+        reads_back = self._is_first or not fits_exactly(content)
+        if reads_back:
+            original = value if self._needs_classes else None
+            content = _prepared(content, original, self._root, self._root.root_path)
         stream = BytesIO()
         try:
             fastavro.schemaless_writer(stream, self._parsed, content)
-            stream.seek(0)
-            check_unchanged(value, self._model.from_python(fastavro.schemaless_reader(stream, self._parsed, None)))
+            if reads_back:
+                check_unchanged(value, self.decode(stream.getvalue()))
+            elif model.may_change_values():
+                check_unchanged(value, model.from_python(content))
         except Exception:
             self._strict_codec.encode_python(content)  # raises a better error, if it finds the reason
             raise
+        self._is_first = False
         return stream.getvalue()
 
     def decode(self, data: bytes) -> Any:

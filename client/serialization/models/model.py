@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, NewType, Union, get_args, get_origin
 
@@ -17,6 +17,8 @@ class Model(ABC):
 
     encode: Callable[[Any], bytes]
     decode: Callable[[bytes], Any]
+    suspicious_texts: Collection[bytes] = ()
+    """A result of `encode` that contains one of these is read back in any case."""
 
     def __init__(self, annotation: Any) -> None:
         self.classes = classes_of(annotation)
@@ -31,20 +33,24 @@ class Model(ABC):
         :raises TypeError: names the field
         """
 
-    def may_have_changed(self, data: bytes) -> bool:
-        """Returns False if the result of `encode` is known to have the whole value, and need not be read back."""
+    def may_change_values(self) -> bool:
+        """Returns False if the type itself is known to write all of a value, and to read it as it was written."""
         return True
 
     def checked_encoder(self) -> Callable[[Any], bytes]:
         """Returns an `encode` that reads back its first result, and each later one that may have changed."""
         encode = self.encode
-        may_have_changed = self.may_have_changed
+        may_change_values = self.may_change_values
+        suspicious_texts = self.suspicious_texts
         is_first = True
 
         def checked_encode(value: Any) -> bytes:
             nonlocal is_first
             data = encode(value)
-            if is_first or may_have_changed(data):
+            reads_back = is_first or may_change_values()
+            for text in suspicious_texts:
+                reads_back |= data.find(text) >= 0  # faster than `in`
+            if reads_back:
                 check_unchanged(value, self.decode(data))
                 is_first = False
             return data

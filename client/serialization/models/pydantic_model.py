@@ -25,6 +25,7 @@ class PydanticModel(DataModel):
         self._type = without_none(annotation)
         self._survey = Survey(self._adapter.core_schema, self.name)
         self._serializer = self._adapter.serializer
+        self.suspicious_texts = tuple(self._survey.infinity_markers)
         self.encode = self._to_json
         self.decode = self.from_json = self._adapter.validator.validate_json
 
@@ -36,13 +37,10 @@ class PydanticModel(DataModel):
         if problems:
             raise TypeError(problems[0])
 
-    def may_have_changed(self, data: bytes) -> bool:
+    def may_change_values(self) -> bool:
         survey = self._survey
         for model in survey.classes:
             if model.__subclasses__():  # an instance of one would be written without its own fields
-                return True
-        for marker in survey.infinity_markers:
-            if marker in data:
                 return True
         return survey.is_doubtful
 
@@ -54,7 +52,8 @@ class PydanticModel(DataModel):
             raise TypeError(str(error)) from error
 
     def to_python(self, value: Any) -> Any:
-        return self._serializer.to_python(value, by_alias=True, round_trip=True, warnings="error")
+        # The Avro schema checks the types. Here, warnings="error" would triple the time.
+        return self._serializer.to_python(value, by_alias=True, round_trip=True, warnings=False)
 
     def from_python(self, content: Any) -> Any:
         # A strict model would refuse a string for an enum and a list for a tuple, which it accepts in JSON.

@@ -24,7 +24,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.schemas import Registry
 from pydantic import BaseModel
 
-RUNS = 3
+RUNS = 5
 LINGER_MS = 5
 UNCHECKED = {"validate": False}
 """Otherwise confluent-kafka spends nearly all its time in the package jsonschema."""

@@ -2,18 +2,24 @@
 
 import json
 from dataclasses import make_dataclass
-from datetime import UTC, date, datetime
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, IntEnum
-from typing import Any, Literal
+from io import BytesIO
+from typing import Annotated, Any, Literal
 
+import fastavro
 import msgspec
 import pytest
 from harness.typed_events import avro_record
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from klamm.client.serialization.models import model_of
+from klamm.schemas.avro.parser import parse
 from klamm.schemas.schema import InvalidRecordError, Schema, SchemaType
+from klamm.schemas.typed.avro_fit import exact_fit
 from klamm.schemas.typed.codecs import decoder, encoder
-from pydantic import BaseModel, Field, create_model
+from pydantic import AfterValidator, BaseModel, Field, create_model
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 MILLIS = {"type": "long", "logicalType": "timestamp-millis"}
@@ -100,6 +106,44 @@ def test_a_value_that_would_change_is_refused(make_type: Any, content: Any, avro
     event = make_type(type(content))
     with pytest.raises(ValueError, match=r"Event\.field"):
         encode(event(field=content), event, avro_record("Event", field=avro_type))
+
+    event = make_type(list[type(content)])
+    write = encoder(model_of(event), avro(avro_record("Event", field={"type": "array", "items": avro_type})))
+    write(event(field=[]))  # later records are not all read back
+    with pytest.raises(ValueError, match=r"Event\.field"):
+        write(event(field=[content]))
+
+
+def test_a_value_that_fits_the_schema_is_still_refused_if_its_type_would_change_it() -> None:
+    event = create_model("Event", field=(Annotated[int, AfterValidator(lambda euros: euros * 100)], ...))
+    write = encoder(model_of(event), avro(avro_record("Event", field="int")))
+    write(event(field=0))
+    with pytest.raises(ValueError, match=r"Event\.field"):
+        write(event(field=1))
+
+
+INSTANTS = st.datetimes(timezones=st.sampled_from([UTC, timezone(timedelta(hours=5.5))]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("avro_type", "values"),
+    [
+        ("long", st.integers()),
+        (["null", "double"], st.floats(allow_nan=False) | st.integers()),
+        (MILLIS, INSTANTS.map(lambda moment: moment.replace(microsecond=moment.microsecond // 500 * 500))),
+        ({"type": "long", "logicalType": "timestamp-micros"}, INSTANTS),
+        ({"type": "int", "logicalType": "date"}, st.dates()),
+        (PRICE, st.decimals(-99_999, 99_999, places=2) | st.sampled_from([Decimal("-0"), Decimal("1E+3")])),
+    ],
+)
+@settings(deadline=None)
+@given(data=st.data())
+def test_fastavro_keeps_every_value_that_fits_exactly(avro_type: Any, values: Any, data: st.DataObject) -> None:
+    value = data.draw(values.filter(exact_fit(parse(avro(avro_type)).root)))
+    stream = BytesIO()
+    fastavro.schemaless_writer(stream, avro_type, value)
+    assert fastavro.schemaless_reader(BytesIO(stream.getvalue()), avro_type, None) == value
 
 
 def test_the_class_chooses_among_records_with_the_same_fields() -> None:
