@@ -73,7 +73,7 @@ EXAMPLES: Final = {
         echo '{"item": "tea"}' | klamm produce orders
         echo 'ann:{"item": "milk"}' | klamm produce orders --key-separator :""",
     "profile": """
-        klamm profile create staging --bootstrap-servers localhost:9192
+        klamm profile create staging --bootstrap-servers one:9192,two:9192
         klamm topics list --profile staging
         klamm profile delete staging""",
     "queues": """

@@ -31,6 +31,8 @@ from .terminal.output import client_errors, fail, say
 from .terminal.tables import print_nodes, shown_path
 
 _DEFAULT: Final = ClusterPlan()
+_REMEDIES: Final = {ProcessState.PAUSED: "resume", ProcessState.CUT_OFF: "reconnect"}
+"""The commands that bring back a node which `klamm up` leaves alone."""
 
 Settings = Annotated[
     list[str] | None,
@@ -130,7 +132,7 @@ def up(
     settings: Settings = None,
     folder: Folder = FOLDER,
 ) -> None:
-    """Start a cluster in the background. If this folder has a stopped one, start that again."""
+    """Start a cluster in the background. If this folder has one, start its nodes that are down."""
     check_operating_system()
     if controllers not in (None, 1, 3, 5):
         raise typer.BadParameter("must be 1, 3 or 5", param_hint="--controllers")
@@ -166,12 +168,13 @@ def up(
                     remove(folder, keeps_bucket=had_bucket)  # that may be all that is left of an earlier cluster
                 raise
         else:
-            _start_companions(cluster)
+            _start_missing_processes(cluster)
         print_nodes(cluster.status())
-    if is_new_start:
+    _fail_if_nodes_are_unreachable(cluster.layout, cluster.states(), folder)
+    if any(states[spec.name] is ProcessState.DOWN for spec in cluster.layout.nodes):
         _print_addresses(cluster.layout, folder)
     else:
-        _report_running_cluster(cluster.layout, cluster.states(), folder)
+        print("The cluster is already running.")
 
 
 def down(folder: Folder = FOLDER) -> None:
@@ -242,12 +245,18 @@ def read_bucket(text: str | None) -> bool | str:
     return text or text is not None
 
 
-def _start_companions(cluster: StandingCluster) -> None:
-    """Brings back the control process and the schema registry of a cluster whose nodes run."""
+def _start_missing_processes(cluster: StandingCluster) -> None:
+    """Starts the control process, the nodes and the schema registry that are down in a running cluster."""
     if control_process.start(cluster.layout):
         say("The control process had ended, and was started again. Its faults and the requests seen are gone.")
     states = cluster.states()
-    if any(states[spec.name] is not ProcessState.RUNNING for spec in cluster.layout.nodes):
+    unreachable = {name for name, state in states.items() if state in _REMEDIES}
+    votes = [spec.name not in unreachable for spec in cluster.layout.controllers]
+    down_nodes = [spec for spec in cluster.layout.nodes if states[spec.name] is ProcessState.DOWN]
+    if down_nodes and is_majority(sum(votes), len(votes)):  # without a quorum, a broker would wait in vain
+        cluster.start_node(*down_nodes, on_progress=print)
+        say(f"Started {', '.join(spec.name for spec in down_nodes)}.")
+    if any(spec.name in unreachable for spec in cluster.layout.nodes):
         return  # the registry might wait for them
     for spec, url in zip(cluster.layout.registries, cluster.layout.registry_urls, strict=True):
         if states[spec.name] is ProcessState.PAUSED:
@@ -276,27 +285,18 @@ def _print_addresses(layout: ClusterLayout, folder: Path) -> None:
     say(f"The data is in {shown_path(layout.folder)}. Read the logs with: klamm logs{option_for(folder)}")
 
 
-def _report_running_cluster(layout: ClusterLayout, states: Mapping[str, ProcessState], folder: Path) -> None:
-    """Says how to bring back the nodes that are not running. The exit code is 1 if there are any."""
-    verbs = {ProcessState.DOWN: "start", ProcessState.PAUSED: "resume", ProcessState.CUT_OFF: "reconnect"}
+def _fail_if_nodes_are_unreachable(layout: ClusterLayout, states: Mapping[str, ProcessState], folder: Path) -> None:
+    """Says how to bring back the nodes that are paused or cut off, and exits with code 1 if there are any."""
     one_per_process = {spec.process: spec.name for spec in layout.nodes}.values()
-    missing = {name: verbs[state] for name, state in states.items() if state in verbs and name in one_per_process}
-    if not missing:
-        print("The cluster is already running.")
+    remedies = {name: _REMEDIES[states[name]] for name in one_per_process if states[name] in _REMEDIES}
+    if not remedies:
         return
-    votes = [not spec.is_combined or states[spec.name] is ProcessState.RUNNING for spec in layout.controllers]
-    only_down = set(states.values()) <= {ProcessState.DOWN, ProcessState.RUNNING}
-    if not is_majority(sum(votes) + 1, len(votes)) and only_down:
-        # A controller in its own process can start without a quorum. One that shares a process with a broker would
-        # wait.
-        raise DeployError(
-            "too few controllers are running for a quorum; run `klamm down` and then `klamm up` (data is kept)"
-        )
     print("Some nodes of the cluster are not running. To bring them back:")
-    for name, verb in missing.items():
+    for name, verb in remedies.items():
         print(f"  klamm {name.replace('-', f' {verb} ')}{option_for(folder)}")
-    if any(states[spec.name] is not ProcessState.RUNNING for spec in layout.registries):
-        print(f"Then start the schema registry with: klamm up{option_for(folder)}")
+    is_registry_paused = any(states[spec.name] is ProcessState.PAUSED for spec in layout.registries)
+    if is_registry_paused or ProcessState.DOWN in states.values():
+        print(f"Then start the rest with: klamm up{option_for(folder)}")
     raise typer.Exit(1)
 
 

@@ -48,8 +48,8 @@ class CommonArguments(SecurityArguments, total=False):
     """The arguments that all clients have, and the only ones of `Admin` and `AsyncAdmin`."""
 
     bootstrap_servers: Annotated[Servers, Argument(None)]
-    """Brokers for the first connection; the others are found through them.
-    None: the environment variable KLAMM_BOOTSTRAP_SERVERS.
+    """Brokers for the first connection, at their gRPC or Kafka ports; the others are found through them.
+    None: the environment variable KLAMM_BOOTSTRAP_SERVERS, or else the three brokers of `klamm up`.
     """
     client_id: Annotated[str, _text("klamm")]
     """The name of the client for the brokers."""

@@ -41,7 +41,7 @@ def _parse_address(entry: object) -> BrokerAddress:
         host = host.removeprefix("[").removesuffix("]")
         if host and port.isascii() and port.isdigit() and 0 < int(port) < 65536:
             return BrokerAddress(host, int(port))
-    raise invalid("bootstrap_servers", entry, "host:port, such as 127.0.0.1:9192")
+    raise invalid("bootstrap_servers", entry, f"host:port for each broker, as in {DEFAULT_BOOTSTRAP_SERVERS}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,7 +61,6 @@ class Consumer(ConsumerBase, Generic[V, K]):
 
         with Consumer(
             "orders",
-            bootstrap_servers="localhost:9192",
             group_id="shipping",
             auto_offset_reset="earliest",
             consumer_timeout_ms=5000,

@@ -47,7 +47,7 @@ class Producer(TransactionMethods, Generic[V, K]):
 
         from klamm.client import Producer
 
-        with Producer(bootstrap_servers="localhost:9192") as producer:
+        with Producer() as producer:
             sent = producer.send("orders", b"tea", key=b"ann").get()
             print(sent.partition, sent.offset)
     """
@@ -228,7 +228,7 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         from klamm.client import AsyncProducer
 
         async def main():
-            async with AsyncProducer(bootstrap_servers="localhost:9192") as producer:
+            async with AsyncProducer() as producer:
                 sent = await producer.send_and_wait("orders", b"tea", key=b"ann")
                 print(sent.partition, sent.offset)
 

@@ -13,7 +13,10 @@ from klamm.client import Admin, NewTopic
 from klamm.tables import scan, write
 
 # Without a registry, the records are plain JSON.
-CLUSTER = {"bootstrap_servers": os.environ.get("KLAMM_BOOTSTRAP_SERVERS", "127.0.0.1:9192"), "registry_url": ""}
+CLUSTER = {
+    "bootstrap_servers": os.environ.get("KLAMM_BOOTSTRAP_SERVERS", "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194"),
+    "registry_url": "",
+}
 
 
 def main():

@@ -16,7 +16,7 @@ import matplotlib.pyplot as plt
 import polars as pl
 from klamm.tables import scan, write
 
-os.environ.setdefault("KLAMM_BOOTSTRAP_SERVERS", "127.0.0.1:9192")
+os.environ.setdefault("KLAMM_BOOTSTRAP_SERVERS", "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194")
 os.environ.setdefault("KLAMM_REGISTRY_URL", "http://127.0.0.1:8081")
 TOPIC = f"cafe-orders-{uuid.uuid4().hex[:6]}"  # each run begins with an empty topic
 MENU = {"coffee": (3.5, 9), "cake": (4.0, 15), "soup": (6.5, 12)}  # the price, and the busiest hour

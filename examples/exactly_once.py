@@ -3,12 +3,10 @@
 A transaction holds both the invoices and the consumer's offsets, so either both count or neither does.
 """
 
-import os
 import uuid
 
 from klamm.client import Consumer, Producer, TransactionAbortedError
 
-SERVERS = os.environ.get("KLAMM_BOOTSTRAP_SERVERS", "127.0.0.1:9192")
 ORDERS, INVOICES = "exactly-once-orders", "exactly-once-invoices"
 RUN = uuid.uuid4().hex[:6]  # tells the orders of this run from earlier ones
 
@@ -19,19 +17,17 @@ class PrinterJam(Exception):
 
 def consumer_of(topic, group):
     # `read_committed` leaves out the records of aborted transactions. It is not the default.
-    return Consumer(
-        topic, bootstrap_servers=SERVERS, group_id=group, auto_offset_reset="earliest", isolation_level="read_committed"
-    )
+    return Consumer(topic, group_id=group, auto_offset_reset="earliest", isolation_level="read_committed")
 
 
-with Producer(bootstrap_servers=SERVERS) as shop:
+with Producer() as shop:
     for number in range(1, 4):
         shop.send(ORDERS, f"order {RUN}-{number}".encode(), key=b"Ada")
 
 # Each copy of a service needs its own `transactional_id`, and keeps it when it restarts.
 with (
     consumer_of(ORDERS, "exactly-once-billing") as orders,
-    Producer(bootstrap_servers=SERVERS, transactional_id="exactly-once-billing-1") as billing,
+    Producer(transactional_id="exactly-once-billing-1") as billing,
 ):
     has_jammed, last_billed = False, ""
     while last_billed != f"order {RUN}-3":  # a service would go on forever

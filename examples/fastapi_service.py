@@ -16,11 +16,10 @@ from fastapi import FastAPI, HTTPException
 from klamm.client import AsyncConsumer, AsyncProducer, KafkaError
 from pydantic import BaseModel, ValidationError
 
-SERVERS = os.environ.get("KLAMM_BOOTSTRAP_SERVERS", "127.0.0.1:9192")
 TOPIC = "web-orders"
 
 # One producer for the whole service: it keeps its connections, and batches the records of concurrent requests.
-producer = AsyncProducer(bootstrap_servers=SERVERS, max_block_ms=5_000)
+producer = AsyncProducer(max_block_ms=5_000)
 totals = Counter()
 
 
@@ -32,7 +31,7 @@ class Order(BaseModel):
 async def count_orders():
     # Without a group, each start reads the topic from its beginning, and so builds the totals again.
     totals.clear()
-    async with AsyncConsumer(TOPIC, bootstrap_servers=SERVERS, auto_offset_reset="earliest") as consumer:
+    async with AsyncConsumer(TOPIC, auto_offset_reset="earliest") as consumer:
         async for record in consumer:
             try:
                 order = Order.model_validate_json(record.value)

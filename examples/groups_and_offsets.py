@@ -1,19 +1,16 @@
 """Consumers of a group share the partitions of a topic, and go on where the group has committed."""
 
-import os
 import threading
 from contextlib import suppress
 
 from klamm.client import Admin, Consumer, NewTopic, Producer, TopicAlreadyExistsError
 
-SERVERS = os.environ.get("KLAMM_BOOTSTRAP_SERVERS", "127.0.0.1:9192")
 TOPIC, GROUP, PARTITIONS = "parcels", "depot", 4
 
 
 def join_group():
     return Consumer(
         TOPIC,
-        bootstrap_servers=SERVERS,
         group_id=GROUP,
         auto_offset_reset="earliest",
         enable_auto_commit=False,
@@ -33,7 +30,7 @@ def take_a_share(name, both_have_joined):
         both_have_joined.wait()
 
 
-with Admin(bootstrap_servers=SERVERS) as admin, suppress(TopicAlreadyExistsError):
+with Admin() as admin, suppress(TopicAlreadyExistsError):
     admin.create_topics([NewTopic(TOPIC, num_partitions=PARTITIONS)])
 
 # 1. Each partition goes to one member of the group. In production, the members are separate processes.
@@ -44,7 +41,7 @@ for member in members:
 for member in members:
     member.join()
 
-with Producer(bootstrap_servers=SERVERS) as producer:
+with Producer() as producer:
     for number in range(6):
         producer.send(TOPIC, f"parcel {number}".encode(), key=b"Vienna")  # one key: one partition, so in order
 

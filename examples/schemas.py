@@ -12,7 +12,7 @@ from confluent_kafka.schema_registry import SchemaRegistryClient, SchemaRegistry
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-SERVERS = os.environ.get("KAFKA_BOOTSTRAP_SERVERS", "127.0.0.1:9092")
+SERVERS = os.environ.get("KAFKA_BOOTSTRAP_SERVERS", "127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094")
 REGISTRY_URL = os.environ.get("KLAMM_REGISTRY_URL", "http://127.0.0.1:8081")
 TOPIC = f"schemas-orders-{uuid.uuid4().hex[:6]}"  # each run begins with a first version
 CONTEXT = SerializationContext(TOPIC, MessageField.VALUE)

@@ -27,7 +27,8 @@ class ConnectionArguments(CommonArguments, total=False):
 
         from klamm.tables import scan
 
-        orders = scan("orders", bootstrap_servers="localhost:9192")
+        servers = "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194"
+        orders = scan("orders", bootstrap_servers=servers)
         print(orders.schema.names)
     """
 

@@ -36,8 +36,6 @@ from .grpc_messages import APIS, GrpcApi
 from .plain_calls import AcknowledgeCall, WholeCall
 
 _Call: TypeAlias = UnaryCall | ProduceCall | WholeCall | AcknowledgeCall
-_OPERATOR_TOOLS: Final = frozenset({"klamm-cli", "klamm-console", "klamm-status"})
-"""The client ids of those who look at a test cluster or prepare it. They are not under test."""
 _CUT: Final[Outcomes] = (ProduceOutcome(ErrorCode.NETWORK_EXCEPTION),)
 _CUT_RESPONSE: Final = broker_pb2.ProduceResponse()
 """These two stand for `ConnectionCutError`, so that it waits in line behind the responses of a produce stream."""
@@ -54,8 +52,7 @@ class ServiceWithFaults(BrokerService):
             setattr(self, name, self._with_faults(api, getattr(self, name)))
 
     def ignores(self, context: Context) -> bool:
-        name = client_id(context)
-        return self._agent.ignores(name) or name in _OPERATOR_TOOLS or context.peer().startswith("unix:")
+        return self._agent.ignores(client_id(context)) or context.peer().startswith("unix:")
 
     def _with_faults(self, api: GrpcApi, method: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         async def serve(request: Any, context: Context) -> Any:

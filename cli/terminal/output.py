@@ -171,7 +171,7 @@ def connected_admin(bootstrap_servers: str | None) -> Iterator[Admin]:
 
 
 def reachable_servers(bootstrap_servers: str | None) -> str | None:
-    """Returns the same servers, or their gRPC addresses if the user has given those for Kafka clients.
+    """Returns the same servers, or their gRPC addresses if the SDK cannot find those by itself.
 
     :raises NodeNotReadyError: no broker answers; at once, not after a timeout
     """
@@ -197,6 +197,7 @@ def _connect(bootstrap_servers: str | None) -> tuple[Admin, str | None]:
     except NodeNotReadyError as error:
         from ...client.network.kafka_port import grpc_servers
 
+        # The SDK has done this already at a Kafka port that it has recognized. With TLS, or at Apache Kafka, it cannot.
         found = None if bootstrap_servers is None else grpc_servers(bootstrap_servers)
         if found is None:
             raise NodeNotReadyError(_with_advice(str(error), bootstrap_servers)) from None

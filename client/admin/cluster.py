@@ -86,7 +86,7 @@ class AsyncAdmin(
         from klamm.client import AsyncAdmin
 
         async def main():
-            async with AsyncAdmin(bootstrap_servers="localhost:9192") as admin:
+            async with AsyncAdmin() as admin:
                 print(await admin.list_topics())
 
         asyncio.run(main())
@@ -557,7 +557,7 @@ class Admin:
 
         from klamm.client import Admin
 
-        with Admin(bootstrap_servers="localhost:9192") as admin:
+        with Admin() as admin:
             admin.check_connection()
             print(admin.list_topics())
     """

@@ -28,7 +28,7 @@ from ...transport.cancellation import end_tasks
 from ...transport.node_network import SETUP_TIMEOUT_MS
 from ...transport.shielding import shielded
 from ...transport.timeouts import GrowingTimeouts
-from ..config import DEFAULT_BOOTSTRAP_SERVERS, CommonConfig
+from ..config import DEFAULT_BOOTSTRAP_SERVERS, CommonConfig, parse_bootstrap_servers
 from ..structs import BrokerAddress
 from .backoff import Backoff
 from .metadata_cache import MetadataCache
@@ -51,7 +51,7 @@ _SHARE: Final = 5
 
 
 class WrongPortError(NodeNotReadyError):
-    """None of the bootstrap servers speaks gRPC. They are probably the addresses for Kafka clients."""
+    """None of the bootstrap servers speaks gRPC, or tells its gRPC port. One that needs a login does not."""
 
     retriable = False
 
@@ -94,6 +94,7 @@ class ClusterClient:
         self.refreshed_at_ms = -1
         self._update_took_ms = 0  # how long it took to process the last response
         self._config = config
+        self._bootstrap_servers = config.bootstrap_servers
         self._refreshing: asyncio.Task[None] | None = None
         self._refresh_topics: set[str] | None = set()
         self._refresh_creates = False
@@ -116,7 +117,7 @@ class ClusterClient:
         (KIP-526). With `create`, missing topics are created if the cluster allows it.
 
         :raises KafkaError: no broker responds
-        :raises WrongPortError: the bootstrap servers are addresses for Kafka clients
+        :raises WrongPortError: the bootstrap servers are for Kafka clients, and do not tell their gRPC ports
         :raises SaslAuthenticationFailedError: user or password are wrong, or the brokers ask for them
         :raises IllegalStateError: the client is closed
         """
@@ -205,6 +206,9 @@ class ClusterClient:
         finally:
             for task in pending:
                 task.cancel()
+        is_kafka_port = not self.cache.brokers and any(isinstance(error, NotGrpcError) for error in errors)
+        if is_kafka_port and await self._switch_to_grpc_ports():
+            return await self._first_metadata(request)
         asked = ", ".join(str(address) for address in self._candidates())
         message = f"no broker responds at {asked}: {errors[-1]}"
         if not self.cache.brokers:
@@ -216,6 +220,23 @@ class ClusterClient:
             if isinstance(error, _NOT_LET_IN) and not self.cache.brokers:
                 raise error
         raise NodeNotReadyError(message)
+
+    async def _switch_to_grpc_ports(self) -> bool:
+        """Replaces bootstrap servers for Kafka clients with their gRPC addresses. Returns whether they have changed."""
+        if self._bootstrap_servers is not self._config.bootstrap_servers:
+            return False
+        from .kafka_port import grpc_servers  # most clients never need Kafka's messages, which are slow to import
+
+        try:
+            servers = await asyncio.to_thread(grpc_servers, ",".join(map(str, self._config.bootstrap_servers)))
+        except NodeNotReadyError as error:
+            logger.debug("grpc_port_not_found error=%s", error)
+            return False
+        if servers is None:
+            return False
+        self._bootstrap_servers = parse_bootstrap_servers(servers)
+        await self.channels.close()  # gRPC would keep connecting to the Kafka ports
+        return True
 
     async def _metadata_of(
         self, address: BrokerAddress, request: MetadataRequest
@@ -238,7 +259,7 @@ class ClusterClient:
         """
         known = [BrokerAddress(broker.host, broker.port) for broker in self.cache.brokers.values()]
         self.random.shuffle(known)
-        bootstrap = [address for address in self._config.bootstrap_servers if address not in known]
+        bootstrap = [address for address in self._bootstrap_servers if address not in known]
         addresses = list(dict.fromkeys(known + bootstrap))
         if self._last_asked in addresses and len(addresses) > 1:
             addresses.remove(self._last_asked)

@@ -1,8 +1,8 @@
 """Finds the gRPC addresses of a cluster whose Kafka addresses a user has given.
 
-People know a cluster by its Kafka port, and `--bootstrap-server localhost:9092` is what they type. The `klamm` command
-talks gRPC. So it asks the Kafka listener for the broker's setting `advertised.listeners`, which names both.
-If the broker is not Klamm's, the user is told so.
+People know a cluster by its Kafka port, and `--bootstrap-server localhost:9092` is what they type. The SDK and the
+`klamm` command talk gRPC. So they ask the Kafka listener for the broker's setting `advertised.listeners`. It names
+both ports. If the broker is not Klamm's, the user is told so.
 """
 
 from __future__ import annotations

@@ -347,7 +347,7 @@ class ProducerCore:
         already used.
 
         :raises KafkaTimeoutError: they are still unknown; the message gives the reason
-        :raises WrongPortError: the bootstrap servers are addresses for Kafka clients
+        :raises WrongPortError: the bootstrap servers are for Kafka clients, and do not tell their gRPC ports
         :raises SaslAuthenticationFailedError: user or password are wrong
         :raises KafkaError: a retry would not help
         """

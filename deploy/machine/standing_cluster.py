@@ -260,22 +260,22 @@ class StandingCluster:
 
     def start_node(
         self,
-        spec: NodeSpec,
-        *,
+        *specs: NodeSpec,
         log_dir_lost: bool = False,
         timeout_s: float = START_SECONDS_MAX,
         on_progress: OnProgress | None = None,
     ) -> None:
-        """Starts a node that is down and waits until it is ready, and for a broker until it is unfenced; see `start`.
+        """Starts nodes that are down, all at once, and waits until they are ready and unfenced; see `start`.
 
         With `log_dir_lost`, a broker can start with an empty folder even if its old one had the last copy of a
         partition.
         """
         options = [LOG_DIR_LOST] if log_dir_lost else []
-        self._start_nodes([spec], options, timeout_s=timeout_s, on_progress=on_progress)
-        if spec.role == BROKER:
-            with self._observer() as observer:
-                await_unfenced(spec, observer, deadline=time.monotonic() + timeout_s)
+        self._start_nodes(specs, options, timeout_s=timeout_s, on_progress=on_progress)
+        for spec in specs:
+            if spec.role == BROKER:
+                with self._observer() as observer:
+                    await_unfenced(spec, observer, deadline=time.monotonic() + timeout_s)
 
     def readmit(self, spec: NodeSpec, *, set_aside: bool) -> None:
         """Lets a controller that is down and lost its data join its quorum again, without data.

@@ -5,7 +5,7 @@ import os
 from kafka import KafkaConsumer, KafkaProducer
 
 # One address is enough: the client learns the others from that broker.
-SERVERS = os.environ.get("KAFKA_BOOTSTRAP_SERVERS", "127.0.0.1:9092")
+SERVERS = os.environ.get("KAFKA_BOOTSTRAP_SERVERS", "127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094")
 TOPIC = "hello-kafka-python"  # the first record creates it
 NAMES = ["Ada", "Grace", "Linus"]
 

@@ -1,22 +1,19 @@
 """Writes three records and reads them, with Klamm's own client."""
 
-import os
-
 from klamm.client import Consumer, Producer
 
 # Klamm's client uses the gRPC port. One address is enough: the client learns the others from that broker.
-SERVERS = os.environ.get("KLAMM_BOOTSTRAP_SERVERS", "127.0.0.1:9192")
 TOPIC = "hello-sdk"  # the first record creates it
 NAMES = ["Ada", "Grace", "Linus"]
 
 # `send` only puts a record into a buffer. `get` waits until the cluster has it, and raises an error if that fails.
-with Producer(bootstrap_servers=SERVERS) as producer:
+with Producer() as producer:
     for name in NAMES:
         written = producer.send(TOPIC, key=name.encode(), value=f"Hello, {name}".encode()).get()
         print(f"wrote partition {written.partition}, offset {written.offset}")
 
 # The cluster remembers how far a group has read. A new group begins where `auto_offset_reset` says.
-with Consumer(TOPIC, bootstrap_servers=SERVERS, group_id="hello-sdk", auto_offset_reset="earliest") as consumer:
+with Consumer(TOPIC, group_id="hello-sdk", auto_offset_reset="earliest") as consumer:
     for _ in NAMES:  # a service would go on forever: `for record in consumer:`
         record = next(consumer)
         print(f"read partition {record.partition}, offset {record.offset}: {record.value.decode()}")

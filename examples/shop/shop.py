@@ -1,6 +1,6 @@
 """A shop's billing: for each order, it charges the customer in SQLite and writes one invoice.
 
-    KAFKA_BOOTSTRAP_SERVERS=localhost:9092 python shop.py shop.db
+    KAFKA_BOOTSTRAP_SERVERS=127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094 python shop.py shop.db
 
 It is an ordinary program for Kafka, and knows nothing of Klamm. After an error that the client cannot retry, it ends,
 and whatever runs it starts it again. It then goes on from the last committed order.

@@ -18,7 +18,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Generic, NamedTuple
+from typing import Any, Final, Generic, NamedTuple
 
 from ...proto.errors import KafkaError
 from ...proto.kafka_types import ConnectionCutError
@@ -34,6 +34,8 @@ logger = logging.getLogger(__name__)
 
 Command = Callable[[dict[str, Any]], Awaitable[Any]]
 """Takes the arguments of `ControlServer.call`, and returns something that JSON can encode."""
+_OPERATOR_TOOLS: Final = frozenset({"klamm-cli", "klamm-console", "klamm-status"})
+"""The client ids of those who look at a test cluster or prepare it. They are not under test."""
 
 
 class Agent:
@@ -82,8 +84,8 @@ class Agent:
         await self._channel.stop()
 
     def ignores(self, client_id: str) -> bool:
-        """True for the kit's own clients, whose requests are neither recorded nor hit by faults."""
-        return client_id.startswith(KIT_CLIENT_PREFIX)
+        """True for the kit's own clients and Klamm's tools, whose requests are neither recorded nor hit by faults."""
+        return client_id.startswith(KIT_CLIENT_PREFIX) or client_id in _OPERATOR_TOOLS
 
     def stream(self) -> Stream:
         """Returns a stream for requests that begin and are answered in order, such as those of one connection."""

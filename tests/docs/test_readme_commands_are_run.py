@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 
 from docs.readme import page, steps
+from harness.samples import KAFKA_SERVERS, SDK_SERVERS
+from klamm.client.config import DEFAULT_BOOTSTRAP_SERVERS
 from klamm.deploy.machine.standing_cluster import ClusterPlan
 
 
@@ -20,8 +22,10 @@ def test_the_commands_that_are_run_are_those_of_the_readme() -> None:
 def test_the_programs_name_the_ports_of_a_cluster_without_options() -> None:
     """The tests that run the programs replace these by free ports."""
     plan = ClusterPlan()
-    assert f"Kafka clients connect to `{plan.host}:{plan.kafka_ports[0]}`" in page.TEXT
-    assert page.SDK_SERVERS.split(",") == [f"{plan.host}:{plan.first_broker_port}"]
+    assert f"Kafka clients connect to `{KAFKA_SERVERS}`" in page.TEXT
+    assert KAFKA_SERVERS.split(",") == [f"{plan.host}:{port}" for port in plan.kafka_ports]
+    assert SDK_SERVERS.split(",") == [f"{plan.host}:{plan.first_broker_port + step}" for step in range(plan.brokers)]
+    assert SDK_SERVERS == DEFAULT_BOOTSTRAP_SERVERS
 
 
 def test_no_command_creates_a_topic_that_a_program_above_it_has_made() -> None:

@@ -18,7 +18,7 @@ import pytest
 from docs.reference_examples import examples
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM, run_klamm
-from harness.samples import run_shell
+from harness.samples import SDK_SERVERS, run_shell
 from harness.waiting import wait_for
 from klamm.client import Admin
 from klamm.testing import Kit
@@ -151,7 +151,8 @@ def run_program(example: str, kit: Kit) -> None:
 def test_the_examples_run(page: str, cluster: SharedCluster, kit: Kit, monkeypatch: pytest.MonkeyPatch) -> None:
     for example in examples()[page]:
         add_what_it_expects(example, kit)
-        example = example.replace("localhost:9192", kit.grpc_bootstrap_servers)
+        for servers in (SDK_SERVERS, "one:9192,two:9192"):
+            example = example.replace(servers, kit.grpc_bootstrap_servers)
         if "/commands/" in page:
             run_commands(example, cluster)
         else:

@@ -18,6 +18,10 @@ from typing import Final, NamedTuple
 
 from harness.repository import ROOT
 
+SDK_SERVERS: Final = "127.0.0.1:9192,127.0.0.1:9193,127.0.0.1:9194"
+KAFKA_SERVERS: Final = "127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094"
+"""How the samples name the brokers of `klamm up`."""
+
 _BLOCK: Final = re.compile(
     r"^(?: *<!-- sample: (?P<name>[\w-]+) -->\n+)?"
     r"(?P<indent> *)```(?P<language>\w*)[^\n]*\n(?P<text>.*?)^(?P=indent)```$",

@@ -95,16 +95,14 @@ def test_up_status_down_up_clean(shell: Shell) -> None:
 
 
 @pytest.mark.full
-def test_parts_that_are_down_are_named_with_the_way_to_start_them(shell: Shell) -> None:
+def test_up_starts_nodes_that_are_down_and_names_those_that_are_paused_or_cut_off(shell: Shell) -> None:
     shell.up()
     assert "klamm broker start 2" in shell.run("broker", "kill", "2")
     assert "is down" in shell.run("broker", "pause", "2", code=1)
     shell.run("controller", "kill", "1")
-    partly = shell.up(code=1)
-    assert "klamm broker start 2" in partly
-    assert "klamm controller start 1" in partly
-    shell.run("broker", "start", "2")
-    shell.run("controller", "start", "1")
+    shell.run("controller", "kill", "2")
+    assert "Started controller-1, controller-2, broker-2" in shell.up()
+    shell.run("status", "--wait")
     shell.run("broker", "pause", "3")
     assert "broker-3 is paused" in shell.run("status", code=1).partition("not healthy:")[2]
     assert "klamm broker resume 3" in shell.up(code=1)

@@ -16,7 +16,7 @@ import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from harness.plain_records import PlainClient
-from harness.samples import run_python, run_shell, sample
+from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
 from harness.waiting import wait_for
 from klamm.client import Admin, AsyncProducer, ConfigResource, KafkaError, NewTopic, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
@@ -33,8 +33,8 @@ def values(klamm: Kit) -> set[bytes | None]:
 
 def test_d1_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Kit, tmp_path: Path) -> None:
     run_shell(sample("delay-command"), tmp_path)
-    run_python(sample("delay-send", {"127.0.0.1:9192": klamm.grpc_bootstrap_servers}), tmp_path)
-    run_python(sample("delay-confluent", {"127.0.0.1:9092": klamm.bootstrap_servers}), tmp_path)
+    run_python(sample("delay-send"), tmp_path, klamm.environment())
+    run_python(sample("delay-confluent", {KAFKA_SERVERS: klamm.bootstrap_servers}), tmp_path)
 
     async def send_in_transactions() -> None:
         async with AsyncProducer(transactional_id="sender", value_serializer=str.encode) as producer:

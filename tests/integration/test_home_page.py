@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 from harness.free_ports import free_range
-from harness.samples import run_python, run_shell, sample
+from harness.samples import SDK_SERVERS, run_python, run_shell, sample
 from klamm.client import Producer
 from klamm.testing import LocalCluster
 
@@ -29,20 +30,26 @@ def test_the_duplicate_is_found_and_the_fix_removes_it(tmp_path: Path) -> None:
 def test_the_examples_work_on_one_cluster(tmp_path: Path) -> None:
     first = free_range(16)
     ports = f"--kafka-port {first} --broker-port {first + 3} --controller-port {first + 6} --http-port {first + 9}"
-    up, sdk = {"--registry": f"--registry --registry-port {first + 15} {ports}"}, {"9192": first + 3}
+    up = {"--registry": f"--registry --registry-port {first + 15} {ports}"}
+    servers = ",".join(f"127.0.0.1:{first + 3 + step}" for step in range(3))
+    environment = {"KLAMM_BOOTSTRAP_SERVERS": servers}
     try:
+        (tmp_path / "hello.py").write_text(sample("home-sdk"))
+        output = run_shell(sample("home-failover", {"klamm up": f"klamm up {ports}"}), tmp_path, environment)
+        assert output.endswith(sample("home-failover-output"))
+
         assert "hello" in run_shell(sample("home-run", up), tmp_path).splitlines()
         assert "offline" in run_shell(sample("home-learn"), tmp_path)
 
-        worker = [sys.executable, "-c", sample("home-jobs", sdk)]
-        with subprocess.Popen(worker, stdout=subprocess.PIPE, text=True) as running:
+        worker = [sys.executable, "-c", sample("home-jobs")]
+        with subprocess.Popen(worker, stdout=subprocess.PIPE, text=True, env=os.environ | environment) as running:
             try:
                 assert running.stdout is not None
                 assert {running.stdout.readline() for _ in range(2)} == {"hello\n", "still there\n"}
             finally:
                 running.kill()
 
-        table = run_python(sample("home-tables", {**sdk, "8081": first + 15}), tmp_path)
+        table = run_python(sample("home-tables", {SDK_SERVERS: servers, "8081": first + 15}), tmp_path)
         assert ["│", "tea", "┆", "5", "│"] in [line.split() for line in table.splitlines()]
 
         with LocalCluster(brokers=1) as old:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from harness.samples import run_shell, sample
+from harness.samples import SDK_SERVERS, run_shell, sample
 from klamm.deploy.local import LocalCluster
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
@@ -38,5 +38,5 @@ def test_clients_work_and_servers_ask_for_wsl(cluster: LocalCluster, tmp_path: P
 
 
 def test_the_command_of_the_page_finds_the_cluster(cluster: LocalCluster, tmp_path: Path) -> None:
-    command = sample("windows-status", {"127.0.0.1:9192": cluster.bootstrap_servers})
+    command = sample("windows-status", {SDK_SERVERS: cluster.bootstrap_servers})
     assert "The cluster is healthy" in run_shell(command, tmp_path, {"PYTHONPATH": str(IMITATION)})

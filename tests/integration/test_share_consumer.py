@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from harness.klamm_command import run_klamm
-from harness.samples import sample
+from harness.samples import KAFKA_SERVERS, sample
 from harness.waiting import wait_for
 from klamm.client import (
     Admin,
@@ -238,11 +238,10 @@ def test_the_workers_and_commands_of_the_page(klamm: Kit) -> None:
         done = run_klamm(*command.split()[1:], is_known=True)
         assert done.returncode == 0, done.stderr
     worker().close()  # the group exists from here on
-    own = {"127.0.0.1:9192": klamm.cluster.bootstrap_servers}
     programs = [
-        (sample("queue-worker", own), signal.SIGINT, -signal.SIGINT),
-        (sample("queue-asyncio", own), signal.SIGTERM, 0),
-        (sample("queue-confluent", {"127.0.0.1:9092": klamm.bootstrap_servers}), signal.SIGINT, -signal.SIGINT),
+        (sample("queue-worker"), signal.SIGINT, -signal.SIGINT),
+        (sample("queue-asyncio"), signal.SIGTERM, 0),
+        (sample("queue-confluent", {KAFKA_SERVERS: klamm.bootstrap_servers}), signal.SIGINT, -signal.SIGINT),
     ]
     with Admin() as admin:
         for number, (text, end, exit_code) in enumerate(programs):

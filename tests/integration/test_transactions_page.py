@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from harness.samples import sample
+from harness.samples import KAFKA_SERVERS, sample
 from klamm.client import Consumer, Producer
 from klamm.deploy.local import LocalCluster
 from klamm.testing import Kit
@@ -19,11 +19,11 @@ PROGRAMS = [sample("transactions-sdk"), sample("transactions-confluent")]
 
 @pytest.mark.full(keep=1)
 @pytest.mark.parametrize("program", PROGRAMS, ids=["klamm", "confluent_kafka"])
-def test_each_order_gets_one_invoice(program: str) -> None:
+def test_each_order_gets_one_invoice(program: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with LocalCluster(brokers=1, controllers=1) as cluster:
+        monkeypatch.setenv("KLAMM_BOOTSTRAP_SERVERS", cluster.bootstrap_servers)
         for line, wanted in (
-            ("127.0.0.1:9192", cluster.bootstrap_servers),
-            ("127.0.0.1:9092", cluster.kafka_bootstrap_servers),
+            (KAFKA_SERVERS, cluster.kafka_bootstrap_servers),
             # After SIGKILL, the group waits for the dead member as long as this.
             ('group_id="billing",', 'group_id="billing", session_timeout_ms=6000,'),
             ('"group.id": "billing",', '"group.id": "billing", "session.timeout.ms": 6000,'),
@@ -56,7 +56,7 @@ def test_each_order_gets_one_invoice(program: str) -> None:
 
 def test_a_program_with_confluent_kafka_ends_if_its_transaction_takes_too_long(klamm: Kit) -> None:
     """Its next start writes the invoices."""
-    program = PROGRAMS[1].replace("127.0.0.1:9092", klamm.bootstrap_servers)
+    program = PROGRAMS[1].replace(KAFKA_SERVERS, klamm.bootstrap_servers)
     klamm.topic("orders").seed(["a", "b"])
     commit = klamm.on("EndTxn").hold()
     with subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.PIPE, text=True) as first:
@@ -74,7 +74,7 @@ def test_a_program_with_confluent_kafka_ends_if_its_transaction_takes_too_long(k
 
 def run_with_aiokafka(klamm: Kit, name: str = "billing-1") -> None:
     own = {
-        "127.0.0.1:9092": klamm.bootstrap_servers,
+        KAFKA_SERVERS: klamm.bootstrap_servers,
         "billing-1": name,
         'group_id="billing",': f'group_id="billing", client_id="{name}",',
     }

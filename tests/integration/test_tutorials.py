@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM
-from harness.samples import run_python, run_shell, sample
+from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
 from harness.waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
@@ -96,9 +96,11 @@ def test_first_cluster(reader: Reader) -> None:
     assert reader.run(sample("first-cluster-group")) == sample("first-cluster-group-output").splitlines()
     assert reader.run(sample("first-cluster-group-again")) == ["logout"]
 
-    program = sample("first-cluster-sdk", {"9192": reader.sdk_port})
-    assert run_python(program, reader.folder) == sample("first-cluster-sdk-output")
-    program = sample("first-cluster-kafka-python", {"9092": reader.kafka_port})
+    program = sample("first-cluster-sdk")
+    assert run_python(program, reader.folder, {"KLAMM_BOOTSTRAP_SERVERS": f"127.0.0.1:{reader.sdk_port}"}) == sample(
+        "first-cluster-sdk-output"
+    )
+    program = sample("first-cluster-kafka-python", {KAFKA_SERVERS: f"127.0.0.1:{reader.kafka_port}"})
     assert run_python(program, reader.folder) == sample("first-cluster-kafka-python-output")
 
     assert "visits" in look_at_console(reader, sample("first-cluster-console"))

@@ -8,7 +8,6 @@ from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 TEXT: Final = (ROOT / "README.md").read_text(encoding="utf-8")
-SDK_SERVERS: Final = "127.0.0.1:9192"
 CLONE: Final = "/path/to/klamm"
 
 _BLOCK: Final = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)

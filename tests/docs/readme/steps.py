@@ -26,6 +26,10 @@ _HEALTHY_AGAIN: Final = Step("klamm status --wait", "The cluster is healthy")
 START: Final = (
     Step("make cluster-up", _RUNNING),
     Step("source .venv/bin/activate"),
+    Step("python hello.py", " 9 b'greeter' b'hello 9'"),
+    Step("klamm broker kill 1"),
+    Step("python hello.py", "(?s) 0 b'greeter' b'hello 0'.* 19 b'greeter' b'hello 9'"),
+    Step("klamm up", "Started broker-1"),
     Step("klamm topics create letters --partitions 3", "Created topic letters with 3 partitions"),
     Step('echo "hello" | klamm produce letters'),
     Step("klamm consume letters --from-beginning --max-messages 1", "hello"),
@@ -44,6 +48,7 @@ IN_CI: Final = {"apt install python3-venv", "make test"}
 # What a new user tries next is not in the README. It runs here too, because only this environment lacks the packages
 # for development.
 NEXT: Final = (
+    _HEALTHY_AGAIN,
     Step("make cluster-status", "The cluster is healthy"),
     Step("make help", "cluster-clean"),
     Step("klamm topics --create --topic notes --partitions 3", "Created topic notes with 3 partitions"),

@@ -38,7 +38,7 @@ class Terminal:
             if (Path.home() / settings).exists():
                 shutil.copytree(Path.home() / settings, self.home / settings)
         first = free_range(15)
-        self.sdk_servers = f"127.0.0.1:{first + 3}"
+        self.sdk_servers = ",".join(f"127.0.0.1:{first + 3 + step}" for step in range(3))
         self._ports = (
             f"--kafka-port={first} --broker-port={first + 3} --controller-port={first + 6} --http-port={first + 9}"
         )
@@ -76,6 +76,8 @@ class Terminal:
         command = command.replace(page.CLONE, shlex.quote(str(self.clone)))
         if command.startswith("klamm up"):
             command += f" {self._ports}"
+        if command.startswith("python "):
+            command = f"KLAMM_BOOTSTRAP_SERVERS={self.sdk_servers} {command}"
         return subprocess.Popen(
             ["bash", "-o", "pipefail", "-c", f"{self._activation} && {command}; exit $?"],
             cwd=self.folder,
@@ -89,7 +91,6 @@ class Terminal:
 
     def python(self, program: str) -> str:
         """Runs a program of the README in the active environment, and returns its output."""
-        program = program.replace(page.SDK_SERVERS, self.sdk_servers)
         return self.run("python -", typed=program)
 
     def enter_new_project(self) -> None:

@@ -97,7 +97,7 @@ def test_partitions_are_distributed_again(cluster: LocalCluster) -> None:
 def test_the_addresses_for_kafka_clients_work_too(cluster: LocalCluster) -> None:
     kafka = cluster.kafka_bootstrap_servers
     shown = run("klamm status --wait", cluster, servers=kafka)
-    assert f"{kafka} is for Kafka clients; using the gRPC port instead: " in shown
+    assert "The cluster is healthy" in shown
 
 
 def test_settings_change_while_the_cluster_runs(cluster: LocalCluster) -> None:
@@ -125,6 +125,8 @@ def test_a_traced_record_is_read(plain_cluster: LocalCluster, tmp_path: Path) ->
     """In another cluster, because the topic of a group would change the plans of `klamm rebalance` above."""
     with Admin(bootstrap_servers=plain_cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("traced", 1, 1)])
-        program = sample("tracing", {"127.0.0.1:9192": plain_cluster.bootstrap_servers, "orders": "traced"})
-        assert run_python(program, tmp_path) == "b'lamp'\n"
+        program = sample("tracing", {"orders": "traced"})
+        assert (
+            run_python(program, tmp_path, {"KLAMM_BOOTSTRAP_SERVERS": plain_cluster.bootstrap_servers}) == "b'lamp'\n"
+        )
         admin.delete_topics(["traced"])

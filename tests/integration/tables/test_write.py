@@ -13,7 +13,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from harness.registry_api import record
-from harness.samples import run_python, run_shell, sample
+from harness.samples import KAFKA_SERVERS, SDK_SERVERS, run_python, run_shell, sample
 from klamm.client.errors import MessageSizeTooLargeError
 from klamm.proto.records.key_hash import partition_for_key
 from klamm.schemas.registry_client import RegistryClient
@@ -252,12 +252,12 @@ def test_the_samples_of_the_page(klamm: Kit, tmp_path: Path) -> None:
         "assert [pl.DataFrame(each).height for each in (last_hour, one_day, last_two, current)] == [3, 0, 2, 2]",
         sample("frames-write"),
         "assert pl.DataFrame(scan('totals'))['total'].sum() == pl.DataFrame(scan('orders-copy'))['count'].sum() == 7",
-        sample("frames-kafka", url | {"127.0.0.1:9092": klamm.bootstrap_servers}),
+        sample("frames-kafka", url | {KAFKA_SERVERS: klamm.bootstrap_servers}),
         "assert payments.select(frame.columns).sort('item').equals(frame.sort('item'))",
         "assert orders.reader().read_pandas(types_mapper=pd.ArrowDtype)['count'].dtype == 'int64[pyarrow]'",
         sample("frames-csv"),
         "assert pd.DataFrame.from_arrow(scan('sales'))['order_date'].dt.day.tolist() == [30, 31]",
-        sample("frames-connect", url | {"127.0.0.1:9192": klamm.grpc_bootstrap_servers}),
+        sample("frames-connect", url | {SDK_SERVERS: klamm.grpc_bootstrap_servers}),
         "assert list(in_pandas) == frame.columns",
         sample("frames-split"),
     ]
@@ -267,7 +267,7 @@ def test_the_samples_of_the_page(klamm: Kit, tmp_path: Path) -> None:
     assert printed.startswith(sample("frames-first-output")) and printed.endswith("\n7\n")
     install, up = sample("frames-start").splitlines()  # the kit stands in for both
     assert "klamm[tables]" in install and "--registry " in run_shell(f"{up} --help", tmp_path)
-    variables = sample("frames-variables", url | {"127.0.0.1:9192": klamm.grpc_bootstrap_servers})
+    variables = sample("frames-variables", url | {SDK_SERVERS: klamm.grpc_bootstrap_servers})
     run_shell(variables + sample("frames-file"), tmp_path)
     assert (tmp_path / "orders.parquet").exists() and len((tmp_path / "current.csv").read_text().splitlines()) == 3
     write("orders", pa.table({"_value": [b"no order"]}))

@@ -16,7 +16,7 @@ from confluent_kafka import Producer
 from harness.free_ports import free_range
 from harness.klamm_command import KLAMM, run_klamm
 from harness.sample_project import assert_shows, write_files
-from harness.samples import run_shell, sample
+from harness.samples import KAFKA_SERVERS, run_shell, sample
 from harness.waiting import wait_for
 from klamm.console.local_nodes import FolderNodes
 from klamm.deploy.machine.errors import ClusterStateError
@@ -101,7 +101,7 @@ def follow(folder: Path, commands: str) -> str:
 
 @pytest.mark.skipif(shutil.which("kcat") is None, reason="kcat is not installed (Debian: apt-get install kcat)")
 def test_the_page_doubles_a_record_of_kcat(folder: Path, kit: Kit) -> None:
-    output = follow(folder, sample("shell-duplicate", {"127.0.0.1:9092": kit.bootstrap_servers}))
+    output = follow(folder, sample("shell-duplicate", {KAFKA_SERVERS: kit.bootstrap_servers}))
     assert_shows(output, sample("shell-duplicate-output"))
     assert [record.text for record in kit.topic("invoices").records()] == ["invoice 1"] * 2
     with pytest.raises(AssertionError, match="duplicate_records"):

@@ -47,8 +47,9 @@ def test_a_grpc_client_is_told_which_port_it_needs(caplog: pytest.LogCaptureFixt
 
 
 @pytest.mark.parametrize("role", ["producer", "consumer", "subscriber", "member", "admin"])
-def test_klamms_client_gives_up_at_a_port_for_kafka_clients(role: str) -> None:
+def test_klamms_client_gives_up_at_a_kafka_port_that_names_no_other(role: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """In place of trying until its timeout is over."""
+    monkeypatch.setattr(kafka_port, "_grpc_address", lambda _: None)
 
     async def test(served: Serving) -> None:
         servers = f"{HOST}:{served.port}"
