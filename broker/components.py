@@ -5,9 +5,9 @@ Some components depend on each other. The one that is created first then gets a 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ..cluster.clock import Clock
 from ..cluster.image import MetadataImage
@@ -31,6 +31,7 @@ from .groups.coordinator import GroupCoordinator
 from .groups.share.state_service import StateService
 from .kafka.context import BrokerContext, fetch_sessions
 from .kafka.listener import KafkaListener
+from .listeners import ListenerConfig
 from .log.disks.log_dirs import LogDirs
 from .membership.client import ControllerClient
 from .membership.config_changes import ConfigChanges
@@ -59,6 +60,7 @@ from .rpc.records import RecordsService
 from .rpc.service import BrokerService
 from .security.authorizer import Authorizer
 from .security.client_quotas import ClientQuotas
+from .security.login_counts import LoginCounts
 from .shares.context import ShareContext
 from .shares.coordinator_store import CoordinatorStore
 from .shares.leader_answers import LeaderAnswers
@@ -74,6 +76,14 @@ if TYPE_CHECKING:
 COMMAND_TIMEOUT_MS: Final = 10_000
 
 
+class GrpcServices(NamedTuple):
+    """What serves the clients of one gRPC listener."""
+
+    broker: BrokerService
+    records: RecordsService
+    logins: GrpcLogins
+
+
 class BrokerComponents:
     """Everything that a broker needs to serve, created once its logs are open. Nothing is started here."""
 
@@ -86,14 +96,14 @@ class BrokerComponents:
         controller: ControllerClient,
         log_dirs: LogDirs,
         kafka: KafkaListener | None,
-        certificates: Certificates | None,
+        certificates: Mapping[str, Certificates],
         workers: Workers | NoWorkers,
         on_fatal: Callable[[Exception], None],
         on_replicas: Callable[[int], None] | None,
         make_service: Callable[..., BrokerService] = BrokerService,
         make_records: Callable[..., RecordsService] = RecordsService,
     ) -> None:
-        """`certificates` are those of the gRPC listener. A test cluster passes subclasses of the two gRPC services."""
+        """`certificates` are those of the gRPC listeners. A test cluster passes subclasses of the two gRPC services."""
         self._config = config
         self._clock = clock
         self._controller = controller
@@ -144,7 +154,10 @@ class BrokerComponents:
             on_fatal=self._fail,
         )
         self.metrics.bucket_families = partial(bucket_families, self.tiering)
-        self.service.describe_bucket = partial(describe_bucket, self.tiering, self._config.bucket.url or "", self.image)
+        for services in self.grpc_services.values():
+            services.broker.describe_bucket = partial(
+                describe_bucket, self.tiering, self._config.bucket.url or "", self.image
+            )
 
     def _build_lifecycle(self) -> None:
         config = self._config
@@ -299,34 +312,12 @@ class BrokerComponents:
     ) -> None:
         config, commands, producer_ids = self._config, self._commands, self._producer_ids
         memory = GrpcMemory(self.replica_manager.large_responses)
-        connections = ConnectionWatch(config.grpc_limits, memory, has_logins=config.grpc_security.sasl is not None)
-        self.connections = connections
-        self.logins = GrpcLogins(
-            config.grpc_security,
-            self.image,
-            self._clock,
-            commands.submit,
-            connections.logged_in,
-            config.grpc_limits.login_seconds_max,
-        )
+        has_logins = any(listener.security.sasl is not None for listener in config.grpc_listeners)
+        self.connections = ConnectionWatch(config.grpc_limits, memory, has_logins=has_logins)
         authorizer = self._authorizer
         self.metadata.add_listener(authorizer.metadata_applied)
         quotas = ClientQuotas(self.image, self._clock)
         warnings = ClientWarnings(self._clock)
-        self.service = make_service(
-            commands,
-            self.replica_manager,
-            producer_ids,
-            self.groups,
-            self.transactions.coordinator,
-            self.transactions.writer,
-            authorizer,
-            quotas,
-            self.logins,
-            warnings,
-            memory,
-            Listeners(connections.open_peers, list if self._kafka is None else self._kafka.open_connections),
-        )
         self.kafka_context = BrokerContext(
             broker_id=config.node_id,
             config=config,
@@ -345,13 +336,55 @@ class BrokerComponents:
             client_warnings=warnings,
             fetch_sessions=fetch_sessions(config.fetch_sessions_max),
             unsent_responses=memory.responses,
-            login_counts=self.logins.counts,
+            login_counts=LoginCounts(),
         )
         self.jobs = JobStreams(self.forwarder, self.groups, self.share_manager)
         self.metadata.add_listener(self.jobs.metadata_applied)
-        times = self.kafka_context.request_times
-        self.records = make_records(self.service, self.forwarder, self.jobs, self._clock, times)
+        self.grpc_services = {
+            listener.name: self._build_grpc_services(listener, memory, make_service, make_records)
+            for listener in config.grpc_listeners
+        }
+        first, *others = self.grpc_services.values()
+        for services in others:
+            services.broker.share_state_of(first.broker)
+        self.service = first.broker
+        self.records = first.records
         self._build_metrics()
+
+    def _build_grpc_services(
+        self,
+        listener: ListenerConfig,
+        memory: GrpcMemory,
+        make_service: Callable[..., BrokerService],
+        make_records: Callable[..., RecordsService],
+    ) -> GrpcServices:
+        context = self.kafka_context
+        logins = GrpcLogins(
+            listener.security,
+            self.image,
+            self._clock,
+            self._commands.submit,
+            self.connections.logged_in,
+            self._config.grpc_limits.login_seconds_max,
+            listener.name,
+            context.login_counts,
+        )
+        service = make_service(
+            self._commands,
+            self.replica_manager,
+            self._producer_ids,
+            self.groups,
+            self.transactions.coordinator,
+            self.transactions.writer,
+            self._authorizer,
+            context.quotas,
+            logins,
+            context.client_warnings,
+            memory,
+            Listeners(self.connections.open_peers, list if self._kafka is None else self._kafka.open_connections),
+        )
+        records = make_records(service, self.forwarder, self.jobs, self._clock, context.request_times)
+        return GrpcServices(service, records, logins)
 
     def _build_metrics(self) -> None:
         config, context = self._config, self.kafka_context
@@ -368,7 +401,7 @@ class BrokerComponents:
             client_warnings=context.client_warnings,
             budgets=self._budgets(),
             per_partition=config.monitoring.per_partition,
-            security=partial(security_families, config.listeners_with_logins, self.logins.counts, context.authorizer),
+            security=partial(security_families, config.listeners_with_logins, context.login_counts, context.authorizer),
         )
 
     def _budgets(self) -> list[Budget[Any]]:

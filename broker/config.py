@@ -40,7 +40,16 @@ from ..cluster.settings.unknown_keys import FileConfig, declared_only
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS, CLUSTER_ONLY_KEYS, TOPIC_CONFIG_KEYS, validate_cluster
 from ..cluster.topic_tuning import WITHOUT_EFFECT
 from ..proto.errors import KafkaConfigurationError
-from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, RECORD_BATCH_BYTES_MAX, WORKERS_MAX, BrokerId, worker_ids
+from ..proto.identifiers import (
+    GRPC_EXTERNAL_LISTENER,
+    GRPC_LISTENER,
+    GRPC_LISTENERS,
+    NODES_LISTENER,
+    RECORD_BATCH_BYTES_MAX,
+    WORKERS_MAX,
+    BrokerId,
+    worker_ids,
+)
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork
@@ -113,7 +122,8 @@ class BrokerConfig:
         parse_listeners,
         "The addresses the broker listens on: GRPC://host:port for Klamm clients (required), KAFKA://host:port for "
         "Kafka clients, and NODES://host:port for other brokers. Without NODES, other brokers use GRPC. There may be "
-        "several listeners for Kafka clients, with other names: see `listener.security.protocol.map`.",
+        "several listeners for Kafka clients, with other names: see `listener.security.protocol.map`. "
+        "GRPC_EXTERNAL is [a second listener for Klamm clients](../operations/containers.md#the-sdk-from-outside).",
     )
     advertised_listeners: Mapping[str, Address] | None = setting(
         "advertised.listeners",
@@ -283,6 +293,18 @@ class BrokerConfig:
     properties: Mapping[str, str] = field(repr=False)
     remarks: tuple[str, ...] = ()  # what the log should say about a file of Apache Kafka
     worker_of: BrokerId | None = None  # the broker that has started this one
+    external_grpc: ListenerConfig | None = None
+
+    @property
+    def grpc_listeners(self) -> tuple[ListenerConfig, ...]:
+        """The listeners for Klamm's clients. GRPC is the first."""
+        grpc = ListenerConfig(self.listen, self.advertised, GRPC_LISTENER, self.grpc_security)
+        return (grpc,) if self.external_grpc is None else (grpc, self.external_grpc)
+
+    @property
+    def client_listeners(self) -> tuple[ListenerConfig, ...]:
+        """The listeners for Klamm's clients, and those for Kafka clients."""
+        return self.grpc_listeners if self.kafka is None else (*self.grpc_listeners, *self.kafka.listeners)
 
     @property
     def worker_ids(self) -> tuple[BrokerId, ...]:
@@ -294,7 +316,7 @@ class BrokerConfig:
         """The ports that it listens on, by the names of their listeners."""
         kafka = () if self.kafka is None else self.kafka.listeners
         addresses = {
-            GRPC_LISTENER: self.listen,
+            **{listener.name: listener.listen for listener in self.grpc_listeners},
             NODES_LISTENER: self.listen_for_nodes,
             **{each.name: each.listen for each in kafka},
             HTTP_LISTENER.name: self.monitoring.listen,
@@ -321,15 +343,12 @@ class BrokerConfig:
     @property
     def listeners_with_logins(self) -> tuple[str, ...]:
         """The names of those that use SASL."""
-        kafka = () if self.kafka is None else self.kafka.listeners
-        securities = {GRPC_LISTENER: self.grpc_security, **{each.name: each.security for each in kafka}}
-        return tuple(name for name, security in securities.items() if security.sasl is not None)
+        return tuple(listener.name for listener in self.client_listeners if listener.security.sasl is not None)
 
     @property
     def openings(self) -> dict[ProblemKind.ValueType, str]:
         """What the status says if this broker is open to its network."""
-        grpc = ListenerConfig(self.listen, name=GRPC_LISTENER, security=self.grpc_security)
-        listeners = (grpc, *(() if self.kafka is None else self.kafka.listeners))
+        listeners = self.client_listeners
         notes = {
             ProblemKind.OPEN_TO_CLIENTS: open_to_clients(listeners, has_authorizer=self.authorization.enabled),
             ProblemKind.OPEN_TO_NODES: open_to_nodes(
@@ -365,7 +384,10 @@ class BrokerConfig:
         network, listeners = connections
         login = {"login_seconds_max": 2 * network.setup_timeout_ms / 1000}
         kafka = {**login, "timeout_factor": network.timeout_factor}
-        grpc, nodes = listeners.pop(GRPC_LISTENER), listeners.pop(NODES_LISTENER, None)
+        grpc = listeners.pop(GRPC_LISTENER)
+        nodes = listeners.pop(NODES_LISTENER, None)
+        for_clients = (grpc, *listeners.values())
+        external_grpc = listeners.pop(GRPC_EXTERNAL_LISTENER, None)
         config = build(
             cls,
             values,
@@ -374,6 +396,7 @@ class BrokerConfig:
             transactions=transactions,
             network=network,
             grpc_security=grpc.security,
+            external_grpc=external_grpc,
             grpc_limits=GrpcLimits.from_values(
                 values, is_for_nodes=nodes is None and network.socket_dir is None, **login
             ),
@@ -392,7 +415,7 @@ class BrokerConfig:
                 *of_listeners,
                 *_batch_size_remarks(topic_defaults),
                 *open_network_remarks(network, NodeRole.BROKER, (nodes or grpc).listen),
-                *listener_remarks((grpc, *listeners.values()), properties),
+                *listener_remarks(for_clients, properties),
             ),
         )
         check_ports(config.num_workers, config.ports)
@@ -430,9 +453,10 @@ def _connections(
     network = node_network(values, NodeRole.BROKER, given.node_id, properties)
     with errors.about():
         check_nodes_listener(given.listeners, network)
-    with errors.about():
-        if GRPC_LISTENER in listeners:
-            check_grpc_listener(listeners[GRPC_LISTENER], network)
+    for name in GRPC_LISTENERS:
+        if name in listeners:
+            with errors.about():
+                check_grpc_listener(listeners[name], network)
     check_workers(given.num_workers, given.node_id, network, advertised)
     return network, listeners
 

@@ -22,7 +22,7 @@ from ..cluster.problems import Problems
 from ..cluster.records import CLUSTER_RESOURCE_NAME, CONFIG_RESOURCE_BROKER
 from ..cluster.topic_config import CLUSTER_CONFIG_KEYS
 from ..proto.errors import KafkaConfigurationError
-from ..proto.identifiers import GRPC_LISTENER, NONE_ID
+from ..proto.identifiers import NONE_ID
 from ..proto.problems_pb2 import ProblemKind
 from ..transport.tls.certificates import look_at_all
 from .config import BROKER_DEFINITION, BrokerConfig
@@ -175,11 +175,12 @@ def with_settings(static: BrokerConfig, settings: Mapping[str, str]) -> BrokerCo
         raise KafkaConfigurationError(f"{_PER_IP}=0 would lock out all clients; set {_PER_IP}.overrides, too")
     if closed := _closed(config) - _closed(static):
         raise KafkaConfigurationError(f"with these settings, {min(closed)}")
-    if config.grpc_security.without_stores() != static.grpc_security.without_stores():
-        raise KafkaConfigurationError(
-            f"of the listener {GRPC_LISTENER}, only the key store and the trust store can change without a restart; to "
-            "change another listener alone, write listener.name.<name>. before the setting"
-        )
+    for new, old in zip(config.grpc_listeners, static.grpc_listeners, strict=True):
+        if new.security.without_stores() != old.security.without_stores():
+            raise KafkaConfigurationError(
+                f"of the listener {new.name}, only the key store and the trust store can change without a restart; to "
+                "change another listener alone, write listener.name.<name>. before the setting"
+            )
     return config
 
 
@@ -191,8 +192,7 @@ def _check_effect(static: BrokerConfig, name: str, value: str) -> None:
     listener, general = split_key(name)
     if not is_of_security(name):
         return
-    kafka = () if static.kafka is None else static.kafka.listeners
-    securities = {GRPC_LISTENER: static.grpc_security, **{each.name: each.security for each in kafka}}
+    securities = {each.name: each.security for each in static.client_listeners}
     kind = "TLS" if general.startswith("ssl.") else "SASL"
     users = {each for each, security in securities.items() if (security.tls if kind == "TLS" else security.sasl)}
     if not users or listener not in (None, *users):

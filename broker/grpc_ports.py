@@ -1,10 +1,11 @@
-"""The gRPC servers of a broker: one for clients and, if nodes have their own port or socket, one for other brokers."""
+"""The gRPC servers of a broker: one per listener for clients, and one for other brokers if they have their own."""
 
 from __future__ import annotations
 
 import errno
 import socket
 import ssl
+from collections.abc import Mapping
 from typing import Final
 
 import grpc.aio
@@ -15,12 +16,14 @@ from ..cluster.process.standard_services import add_standard_services
 from ..cluster.settings.node_config import Address
 from ..proto import broker_pb2_grpc, forwarding_pb2_grpc, records_pb2_grpc
 from ..proto.errors import KafkaError
+from ..proto.identifiers import GRPC_LISTENER
 from ..proto.operating_system import can_share_held_port
 from ..transport.channels import broker_server, node_server, open_node_port, open_port
 from ..transport.node_network import SocketDirectoryError
 from ..transport.tls.certificates import Certificates
-from .components import BrokerComponents
+from .components import BrokerComponents, GrpcServices
 from .config import BrokerConfig
+from .listeners import ListenerConfig
 from .replication.streams.service import ReplicationServicer
 from .rpc.cut_off_guard import CutOffGuard
 from .rpc.memory_guard import MemoryGuard
@@ -36,8 +39,8 @@ class GrpcPorts:
     def __init__(self, config: BrokerConfig) -> None:
         self._config = config
         self._held_port: list[socket.socket] = []
-        self._servers: list[grpc.aio.Server] = []  # the one for clients is first
-        self.port = 0
+        self._servers: list[grpc.aio.Server] = []  # those for clients are first
+        self.ports: dict[str, int] = {}  # for clients, by the listeners' names
         self.nodes_port = 0
 
     def hold(self) -> None:
@@ -46,7 +49,8 @@ class GrpcPorts:
 
         :raises KafkaError: the port cannot be used.
         """
-        for listen in filter(None, (self._config.listen, self._config.listen_for_nodes)):
+        for_clients = [listener.listen for listener in self._config.grpc_listeners]
+        for listen in filter(None, (*for_clients, self._config.listen_for_nodes)):
             try:
                 self._held_port += hold_port(listen.host, listen.port) if listen.port else []
             except OSError as error:
@@ -56,12 +60,13 @@ class GrpcPorts:
         if not can_share_held_port():
             release_port(self._held_port)
 
-    def bind(self, components: BrokerComponents, certificates: Certificates | None) -> None:
+    def bind(self, components: BrokerComponents, certificates: Mapping[str, Certificates]) -> None:
         """Binds the ports and adds the services. :raises KafkaError: a port or socket cannot be used."""
-        for_clients = self._bind_for_clients(self._guards(components), certificates)
+        for_clients, *for_external_clients = [
+            self._bind_for_clients(listener, components, certificates.get(listener.name))
+            for listener in self._config.grpc_listeners
+        ]
         for_nodes = self._bind_for_nodes()
-        broker_pb2_grpc.add_BrokerServicer_to_server(components.service, for_clients)
-        records_pb2_grpc.add_RecordsServicer_to_server(components.records, for_clients)
         if for_nodes is not None and self._config.network.socket_dir is not None:
             # The user who runs the nodes needs no login on their machine: `klamm up` and `klamm status` connect here.
             broker_pb2_grpc.add_BrokerServicer_to_server(components.service, for_nodes)
@@ -71,38 +76,49 @@ class GrpcPorts:
         forwarding_pb2_grpc.add_ForwardingServicer_to_server(components.forwarder.service, for_nodes or for_clients)
         names = CLIENT_SERVICES if for_nodes is not None else (*CLIENT_SERVICES, *NODE_SERVICES)
         self.health = add_standard_services(for_clients, names)
+        for server in for_external_clients:
+            add_standard_services(server, CLIENT_SERVICES, self.health)
 
-    def _guards(self, components: BrokerComponents) -> list[grpc.aio.ServerInterceptor]:
+    def _guards(self, components: BrokerComponents, services: GrpcServices) -> list[grpc.aio.ServerInterceptor]:
         memory = components.service.memory
         # CutOffGuard must come first: it checks every call, while the others cache the handlers behind them.
         guards: list[grpc.aio.ServerInterceptor] = [
             CutOffGuard(components.cut_off.refuses_clients),
             MemoryGuard(memory),
         ]
-        if components.logins.asks:
+        if services.logins.asks:
             from .rpc.login_guard import LoginGuard
 
-            guards.append(LoginGuard(components.logins, memory.expel, memory.identify))
+            guards.append(LoginGuard(services.logins, memory.expel, memory.identify))
         if self._config.authorization.enabled:
             from .rpc.entry_guard import EntryGuard
 
-            guards.append(EntryGuard(components.service.entries_max))
+            guards.append(EntryGuard(services.broker.entries_max))
         return guards
 
     def _bind_for_clients(
-        self, guards: list[grpc.aio.ServerInterceptor], certificates: Certificates | None
+        self, listener: ListenerConfig, components: BrokerComponents, certificates: Certificates | None
     ) -> grpc.aio.Server:
-        listen, tls = self._config.listen, self._config.grpc_security.tls
+        services = components.grpc_services[listener.name]
+        connections_max = grpc_connections_max()
+        if connections_max is not None:
+            connections_max //= len(components.grpc_services)
+        listen = listener.listen
+        tls = listener.security.tls
         require_client = tls is not None and tls.client_auth is not ssl.CERT_NONE
         server = broker_server(
-            *guards, connections_max=grpc_connections_max(), setup_timeout_ms=self._config.network.setup_timeout_ms
+            *self._guards(components, services),
+            connections_max=connections_max,
+            setup_timeout_ms=self._config.network.setup_timeout_ms,
         )
         try:
-            self.port = open_port(server, str(listen), certificates, require_client=require_client)
+            self.ports[listener.name] = open_port(server, str(listen), certificates, require_client=require_client)
         except RuntimeError as error:
             raise _port_refused(listen) from error
         finally:
             release_port(self._held_port)
+        broker_pb2_grpc.add_BrokerServicer_to_server(services.broker, server)
+        records_pb2_grpc.add_RecordsServicer_to_server(services.records, server)
         self._servers.append(server)
         return server
 
@@ -113,7 +129,7 @@ class GrpcPorts:
         if listen is None:
             if config.network.socket_dir is None:
                 return None
-            listen = Address(config.listen.host, self.port)  # sockets are named after this port
+            listen = Address(config.listen.host, self.ports[GRPC_LISTENER])  # sockets are named after this port
         server = node_server(config.network, connections_max=node_connections_max())
         try:
             self.nodes_port = open_node_port(server, str(listen), config.network)

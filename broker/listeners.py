@@ -1,7 +1,9 @@
 """The listeners of a broker: their names, their addresses, and how clients authenticate at each.
 
-GRPC is for Klamm's clients, and NODES for other brokers (`transport/node_network.py`). All others are for Kafka
-clients, and their names are free. How a listener is protected is in `listener.security.protocol.map` (KIP-103).
+GRPC and GRPC_EXTERNAL are for Klamm's clients, and NODES for other brokers (`transport/node_network.py`). All others
+are for Kafka clients, and their names are free.
+
+How a listener is protected is in `listener.security.protocol.map` (KIP-103).
 Settings for TLS and SASL apply to all listeners, or to one, which takes precedence:
 `listener.name.<name in lower case>.<setting>`.
 """
@@ -32,7 +34,7 @@ from ..cluster.settings.tls_keys import (
 )
 from ..cluster.settings.unknown_keys import warn
 from ..proto.errors import KafkaConfigurationError
-from ..proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
+from ..proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS, KAFKA_LISTENER, NODES_LISTENER
 from ..transport.node_identity import NodeRole
 from ..transport.node_network import NodeNetwork
 from ..transport.node_protection import stores_for_nobody
@@ -198,7 +200,7 @@ def read_listeners(
     found = {}
     for name, address in listeners.items():
         with errors.about():
-            limits = {} if name == GRPC_LISTENER else _limits(name, special[name])
+            limits = {} if name in GRPC_LISTENERS else _limits(name, special[name])
             security = ListenerSecurity()
             if name in protocols:
                 security = _security(name, protocols[name], properties, special[name])
@@ -213,25 +215,26 @@ def check_grpc_listener(grpc: ListenerConfig, network: NodeNetwork) -> None:
     security = grpc.security
     if security.sasl is not None and security.tls is None and not security.sasl.allows_plain_without_tls:
         raise KafkaConfigurationError(
-            f"listener {GRPC_LISTENER}: without TLS, even a login by SCRAM yields a token that is sent as it is, and "
+            f"listener {grpc.name}: without TLS, even a login by SCRAM yields a token that is sent as it is, and "
             f"whoever reads it can act as the user; use SASL_SSL in {PROTOCOL_MAP}. To allow it all the same, set "
             f"{key_of(SaslConfig, 'allows_plain_without_tls').name}=true"
         )
     if security.tls is not None and security.tls.client_auth is ssl.CERT_OPTIONAL:
         raise KafkaConfigurationError(
-            f"listener {GRPC_LISTENER}: with gRPC, ssl.client.auth must be none or required; set "
-            f"{LISTENER_PREFIX}{GRPC_LISTENER.lower()}.{CLIENT_AUTH.name}"
+            f"listener {grpc.name}: with gRPC, ssl.client.auth must be none or required; set "
+            f"{LISTENER_PREFIX}{grpc.name.lower()}.{CLIENT_AUTH.name}"
         )
     if security.tls is not None:
-        _check_grpc_tls(security.tls)
-    if (security.tls or security.sasl) and not (network.is_closed or NodeRole.BROKER in network.protections):
+        _check_grpc_tls(grpc.name, security.tls)
+    is_for_nodes = grpc.name == GRPC_LISTENER and not (network.is_closed or NodeRole.BROKER in network.protections)
+    if (security.tls or security.sasl) and is_for_nodes:
         raise KafkaConfigurationError(
-            f"listener {GRPC_LISTENER}: other brokers use it, too, and cannot log in there; give them a listener "
+            f"listener {grpc.name}: other brokers use it, too, and cannot log in there; give them a listener "
             f"{NODES_LISTENER} and certificates (docs/security/index.md), or on one machine node.socket.dir"
         )
 
 
-def _check_grpc_tls(tls: TlsConfig) -> None:
+def _check_grpc_tls(name: str, tls: TlsConfig) -> None:
     """gRPC for Python has no way to choose versions and ciphers. An operator who sets them would expect others to be
     refused.
     """
@@ -242,8 +245,8 @@ def _check_grpc_tls(tls: TlsConfig) -> None:
     ):
         if is_given:
             raise KafkaConfigurationError(
-                f"listener {GRPC_LISTENER}: {key.name} has no effect with gRPC, which accepts {versions} with its own "
-                f"cipher suites; if that is right, set {LISTENER_PREFIX}{GRPC_LISTENER.lower()}.{key.name}={wanted}"
+                f"listener {name}: {key.name} has no effect with gRPC, which accepts {versions} with its own "
+                f"cipher suites; if that is right, set {LISTENER_PREFIX}{name.lower()}.{key.name}={wanted}"
             )
 
 
@@ -401,7 +404,7 @@ def _security(name: str, protocol: str, properties: Mapping[str, str], special: 
             tls = TlsConfig(stores_for_nobody(), ssl.CERT_REQUIRED)
         if has_sasl:
             resolved = {each: _OF_ONE_LISTENER.resolve(general | own | more) for each, more in of_mechanisms.items()}
-            sasl = sasl_config(values, resolved, closed, has_tls=has_tls, is_for_kafka=name != GRPC_LISTENER)
+            sasl = sasl_config(values, resolved, closed, has_tls=has_tls, is_for_kafka=name not in GRPC_LISTENERS)
     except KafkaConfigurationError as error:
         raise KafkaConfigurationError(f"listener {name} ({protocol}): {error}") from None
     lines = tuple(f"listener {name} ({protocol}) {line}" for line in closed)

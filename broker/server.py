@@ -168,8 +168,11 @@ class BrokerServer:
         """
         config = self._config
         raise_open_files_limit()  # before it is divided between connections and logs
-        tls = config.grpc_security.tls
-        certificates = None if tls is None else tls.open()
+        certificates = {
+            listener.name: listener.security.tls.open()
+            for listener in config.grpc_listeners
+            if listener.security.tls is not None
+        }
         claim = self.claim_folder()
         self._grpc.hold()
         if config.kafka is not None:
@@ -194,12 +197,12 @@ class BrokerServer:
         await self._await_brokers(int(os.environ.get(AWAITED_BROKERS_VARIABLE, 0)))
         kafka = {} if config.kafka is None else {each.name: each.listen.host for each in config.kafka.listeners}
         return ServingAt(
-            Address(config.listen.host, self._grpc.port),
+            Address(config.listen.host, self._grpc.ports[GRPC_LISTENER]),
             {name: Address(host, self._kafka_ports[name]) for name, host in kafka.items()},
             any(gauge.is_full for gauge in self._log_dirs.gauges),
         )
 
-    def _build_components(self, certificates: Certificates | None) -> None:
+    def _build_components(self, certificates: Mapping[str, Certificates]) -> None:
         faults = self._faults
         self.components = BrokerComponents(
             self._config,
@@ -220,7 +223,7 @@ class BrokerServer:
 
     async def _serve(self) -> None:
         """Opens the listeners, and then asks the controllers to unfence the broker."""
-        config, components = self._config, self.components
+        components = self.components
         if self._faults is not None:
             await self._faults.start(components, self._clock)
         await self._grpc.start()
@@ -233,9 +236,7 @@ class BrokerServer:
             asyncio.create_task(components.cut_off.run(self._cut_off_changed), name="cut-off-watch"),
             asyncio.create_task(components.peer_watch.run(), name="peer-watch"),
             asyncio.create_task(components.metrics.queues.watch(), name="queue-watch"),
-            asyncio.create_task(
-                components.connections.run(config.listen.host, self._grpc.port), name="connection-watch"
-            ),
+            asyncio.create_task(self._watch_connections(), name="connection-watch"),
             asyncio.create_task(
                 components.service.parts.callers.forget_closed(components.connections.open_peers), name="callers"
             ),
@@ -247,6 +248,14 @@ class BrokerServer:
         if components.tiering is not None:
             components.tiering.start()
         components.lifecycle.ready_to_unfence()
+
+    async def _watch_connections(self) -> None:
+        listeners = {
+            (listener.listen.host, self._grpc.ports[listener.name]): listener
+            for listener in self._config.grpc_listeners
+        }
+        without_logins = [address for address, listener in listeners.items() if listener.security.sasl is None]
+        await self.components.connections.run(list(listeners), without_logins)
 
     def _cut_off_changed(self) -> None:
         """Closing the connections also ends what waits on them, such as fetches, joins and streams of jobs."""
@@ -391,7 +400,10 @@ class BrokerServer:
     async def _join_cluster(self) -> None:
         """Registers, then waits until this broker has applied the metadata with its own registration (rule 20)."""
         config, components = self._config, self.components
-        endpoints = {GRPC_LISTENER: _endpoint(config.advertised or config.listen, self._grpc.port)}
+        endpoints = {
+            listener.name: _endpoint(listener.advertised or listener.listen, self._grpc.ports[listener.name])
+            for listener in config.grpc_listeners
+        }
         if config.listen_for_nodes is not None:
             endpoints[NODES_LISTENER] = _endpoint(
                 config.advertised_for_nodes or config.listen_for_nodes, self._grpc.nodes_port

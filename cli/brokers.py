@@ -14,6 +14,7 @@ from ..client.operations.wording import count_of
 from ..client.structs import BrokerAddress, LogDirInfo
 from ..deploy.machine.layout import BROKER, NodeSpec
 from ..deploy.machine.standing_cluster import StandingCluster
+from ..proto.identifiers import GRPC_LISTENERS
 from .arguments import parse_node
 from .folder import FOLDER, Folder
 from .moves import Throttle, carry_out, parse_rate, warn_of_unknown_sizes
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
 
 commands = node_commands(BROKER)
 
-_GRPC_LISTENER: Final = "GRPC"
 _REASONS_SHOWN_MAX: Final = 5
 
 Broker = Annotated[str, typer.Argument(metavar="BROKER", help="The broker, such as 3 or broker-3.")]
@@ -89,7 +89,7 @@ def list_brokers(bootstrap_servers: BootstrapServers = None, as_json: Json = Fal
         if broker.disk_state not in (None, "ok"):
             state += f", disk {broker.disk_state}"
         grpc_address = str(BrokerAddress(broker.host, broker.port))
-        kafka_address = next((at for name, at in broker.endpoints.items() if name != _GRPC_LISTENER), None)
+        kafka_address = next((at for name, at in broker.endpoints.items() if name not in GRPC_LISTENERS), None)
         rows.append(
             (broker.broker_id, broker.worker_of, kafka_address, grpc_address, broker.rack, broker.broker_epoch, state)
         )

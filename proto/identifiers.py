@@ -35,6 +35,9 @@ NONE_ID: Final = -1
 """Stands for "no broker", "no epoch" and "no offset" on the wire."""
 
 GRPC_LISTENER: Final = "GRPC"
+GRPC_EXTERNAL_LISTENER: Final = "GRPC_EXTERNAL"
+"""An optional second listener for Klamm's clients, for those that reach the brokers at other addresses."""
+GRPC_LISTENERS: Final = (GRPC_LISTENER, GRPC_EXTERNAL_LISTENER)
 KAFKA_LISTENER: Final = "KAFKA"
 NODES_LISTENER: Final = "NODES"
 """Where a broker serves other brokers, if not at GRPC."""

@@ -133,7 +133,8 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
             cluster_id=image.cluster_id or "",
             broker_id=self._commands.broker_id,
             brokers=[
-                describe_broker(broker, disks.get(broker_id)) for broker_id, broker in sorted(image.brokers.items())
+                describe_broker(broker, disks.get(broker_id), self._parts.listener)
+                for broker_id, broker in sorted(image.brokers.items())
             ],
             quorum=quorum,
             metadata_end_offset=image.end_offset,

@@ -56,6 +56,11 @@ class ServedParts:
     def image(self) -> Callable[[], MetadataImage]:
         return self.admin.image
 
+    @property
+    def listener(self) -> str:
+        """The name of the listener whose clients these parts serve. They are told the brokers' addresses at it."""
+        return GRPC_LISTENER if self.logins is None else self.logins.listener
+
     def seen_by(self, context: Context) -> ClientView:
         """The parts as the client that sends this call may use them."""
         if self.logins is None:
@@ -65,7 +70,7 @@ class ServedParts:
         client = ClientView(self, identity)
         client.called = client_id(context)
         client.software = SDK_SOFTWARE
-        self.callers.saw(context, client.called, identity.principal)
+        self.callers.saw(context, client.called, identity.principal, self.listener)
         return client
 
 
@@ -73,6 +78,7 @@ class ServedParts:
 class _Caller:
     client_id: str
     software: str
+    listener: str
     first_ms: int
     last_ms: int = 0
     user: str = ""
@@ -92,12 +98,12 @@ class Callers:
         self._callers: OrderedDict[str, _Caller] = OrderedDict()  # by gRPC's name of the peer
         self._streams: dict[object, str] = {}  # the peer of each open stream
 
-    def saw(self, context: Context, client_id: str, user: str) -> None:
+    def saw(self, context: Context, client_id: str, user: str, listener: str = GRPC_LISTENER) -> None:
         """Notes a call."""
         peer, now_ms = context.peer(), self._clock.monotonic_ms()
         caller = self._callers.get(peer)
         if caller is None or caller.client_id != client_id:  # another client may get the port of a closed connection
-            caller = self._callers[peer] = _Caller(client_id, client_software(context), now_ms)
+            caller = self._callers[peer] = _Caller(client_id, client_software(context), listener, now_ms)
         caller.last_ms, caller.user = now_ms, user
         self._callers.move_to_end(peer)
         if len(self._callers) > CALLERS_MAX:
@@ -135,4 +141,4 @@ class Callers:
             if (host := normal_host(host), port) in open_peers:
                 idle_ms = None if peer in streaming else now_ms - caller.last_ms
                 names = caller.client_id, caller.software, caller.user
-                yield OpenConnection(host, port, GRPC_LISTENER, *names, now_ms - caller.first_ms, idle_ms)
+                yield OpenConnection(host, port, caller.listener, *names, now_ms - caller.first_ms, idle_ms)

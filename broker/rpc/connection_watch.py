@@ -22,7 +22,7 @@ import stat
 import struct
 import sys
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
@@ -76,7 +76,7 @@ class _Connection:
 
 
 class ConnectionWatch:
-    """For the gRPC port of one broker. Lives on one event loop."""
+    """For the gRPC ports of one broker. Lives on one event loop."""
 
     def __init__(self, limits: GrpcLimits, memory: GrpcMemory, *, has_logins: bool) -> None:
         self._memory = memory
@@ -96,7 +96,8 @@ class ConnectionWatch:
             "grpc_connections", connections_max, factor=9, close=_refuse, order=lambda each: -each.since_s
         )
         memory.long_requests.places.append(self.places)
-        self._address: Address | None = None  # of the listener, once it runs
+        self._addresses: Sequence[Address] = ()  # of the listeners, once they run
+        self._without_logins: frozenset[Address] = frozenset()
 
     @property
     def is_needed(self) -> bool:
@@ -116,9 +117,9 @@ class ConnectionWatch:
         """Closes all connections at the next look."""
         self._why_all_expelled = reason
 
-    async def run(self, host: str, port: int) -> None:
-        """Watches the listener with this address until it is cancelled."""
-        self._address = host, port
+    async def run(self, addresses: Sequence[Address], without_logins: Sequence[Address]) -> None:
+        """Watches the listeners at `addresses` until it is cancelled. Those in `without_logins` ask for no login."""
+        self._addresses = addresses
         listener: frozenset[Address] = frozenset()
         now_s = asyncio.get_running_loop().time
         due_s, lowest, has_grown = now_s() + LOOK_SECONDS, sys.maxsize, False
@@ -133,7 +134,9 @@ class ConnectionWatch:
                 is_urgent = self._memory.expelled or self._why_all_expelled or has_grown
                 if not (is_urgent or (self.is_needed and now_s() >= due_s)):
                     continue
-                listener = listener or await local_addresses(host, port)
+                if not listener:
+                    self._without_logins = await _all_local_addresses(without_logins)
+                    listener = await _all_local_addresses(addresses)
                 began_s, lowest = now_s(), resident
                 await self.look(listener, began_s, resident)
                 pause_s = max(LOOK_SECONDS, _PAUSE_FACTOR * (now_s() - began_s))
@@ -143,9 +146,9 @@ class ConnectionWatch:
 
     async def open_peers(self) -> set[Address]:
         """The addresses of all who are connected now. :raises OSError: no file descriptor is left for the search"""
-        if self._address is None:
+        if not self._addresses:
             return set()
-        listener, time_slice, peers = await local_addresses(*self._address), TimeSlice(), set()
+        listener, time_slice, peers = await _all_local_addresses(self._addresses), TimeSlice(), set()
         for descriptor in await asyncio.to_thread(open_descriptors):
             with suppress(OSError):  # it has been closed since
                 socket_id = _socket_id(descriptor)
@@ -229,7 +232,8 @@ class ConnectionWatch:
                 if (socket_id := _socket_id(descriptor)) is not None:
                     if socket_id not in self._sockets:
                         peer = _peer_at(descriptor, socket_id, listener)
-                        found = None if peer is None else _Connection(descriptor, peer, now_s, self._has_logins)
+                        must_log_in = self._has_logins and _peer_at(descriptor, socket_id, self._without_logins) is None
+                        found = None if peer is None else _Connection(descriptor, peer, now_s, must_log_in)
                         self._sockets[socket_id] = found
                     open_now.add(socket_id)
             await time_slice.pause()
@@ -276,6 +280,10 @@ async def local_addresses(host: str, port: int) -> frozenset[Address]:
         return frozenset({(_ANY_HOST[0], port)})
     hosts = {str(each[4][0]) for each in found} | ({"127.0.0.1", "::1"} if host == "localhost" else set())
     return frozenset(_normal((each, port)) for each in hosts)
+
+
+async def _all_local_addresses(listeners: Iterable[Address]) -> frozenset[Address]:
+    return frozenset([address for host, port in listeners for address in await local_addresses(host, port)])
 
 
 def _refuse(connection: _Connection, reason: str) -> None:

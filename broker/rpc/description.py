@@ -16,8 +16,10 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import GRPC_LISTENER, NODES_LISTENER, NONE_ID, BrokerId
 
 
-def describe_broker(broker: BrokerRegistration, disk: BrokerDisk | None = None) -> broker_pb2.BrokerDescription:
-    grpc_endpoint = broker.endpoints.get(GRPC_LISTENER)
+def describe_broker(
+    broker: BrokerRegistration, disk: BrokerDisk | None = None, listener: str = GRPC_LISTENER
+) -> broker_pb2.BrokerDescription:
+    grpc_endpoint = broker.endpoints.get(listener)
     return broker_pb2.BrokerDescription(
         broker_id=broker.broker_id,
         host=grpc_endpoint.host if grpc_endpoint else "",
@@ -71,17 +73,23 @@ def describe_missing_topic(name: str) -> broker_pb2.TopicDescription:
     return broker_pb2.TopicDescription(name=name, error_code=missing_topic_error(name))
 
 
-def describe_brokers(image: MetadataImage) -> broker_pb2.MetadataResponse:
+def describe_brokers(image: MetadataImage, listener: str = GRPC_LISTENER) -> broker_pb2.MetadataResponse:
     """The response to GetMetadata without topics: the unfenced brokers and the active controller."""
     return broker_pb2.MetadataResponse(
         cluster_id=image.cluster_id or "",
         controller_id=NONE_ID if image.controller_id is None else image.controller_id,
-        brokers=[describe_broker(broker) for _, broker in sorted(image.brokers.items()) if not broker.fenced],
+        brokers=[
+            describe_broker(broker, listener=listener)
+            for _, broker in sorted(image.brokers.items())
+            if not broker.fenced
+        ],
         metadata_end_offset=image.end_offset,
     )
 
 
-def leader_hint(image: MetadataImage, topic: str, partition: int) -> broker_pb2.LeaderHint | None:
+def leader_hint(
+    image: MetadataImage, topic: str, partition: int, listener: str = GRPC_LISTENER
+) -> broker_pb2.LeaderHint | None:
     """The leader of a partition as far as this broker knows (KIP-951). None for an unknown partition."""
     topic_image = image.topics.get(topic)
     if topic_image is None or not 0 <= partition < len(topic_image.partitions):
@@ -94,7 +102,7 @@ def leader_hint(image: MetadataImage, topic: str, partition: int) -> broker_pb2.
         return hint
     hint.leader_id = state.leader
     broker = image.brokers.get(state.leader)
-    endpoint = broker.endpoints.get(GRPC_LISTENER) if broker else None
+    endpoint = broker.endpoints.get(listener) if broker else None
     if endpoint is not None:
         hint.host, hint.port = endpoint.host, endpoint.port
     return hint

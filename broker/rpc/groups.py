@@ -14,7 +14,6 @@ from ...cluster.image import MetadataImage
 from ...proto import broker_pb2, broker_pb2_grpc
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import (
-    GRPC_LISTENER,
     NONE_ID,
     BrokerId,
     LeaderEpoch,
@@ -113,7 +112,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         found = await find(group_id)
         if not isinstance(found, ErrorCode):
             broker = self._image().brokers.get(found)
-            endpoint = None if broker is None else broker.endpoints.get(GRPC_LISTENER)
+            endpoint = None if broker is None else broker.endpoints.get(self._parts.listener)
             if endpoint is not None:
                 return broker_pb2.GroupCoordinatorAddress(
                     group_id=group_id, broker_id=found, host=endpoint.host, port=endpoint.port

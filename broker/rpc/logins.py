@@ -61,7 +61,7 @@ class _Begun(NamedTuple):
 
 
 class GrpcLogins:
-    """For the gRPC listener of one broker."""
+    """For one gRPC listener of a broker."""
 
     def __init__(
         self,
@@ -71,13 +71,16 @@ class GrpcLogins:
         submit: Submit,
         on_login: Callable[[str], None] = lambda _: None,
         seconds_max: float = LOGIN_SECONDS_MAX,
+        listener: str = GRPC_LISTENER,
+        counts: LoginCounts | None = None,
     ) -> None:
         """`submit` carries out commands of the broker itself. `on_login` is called with gRPC's name of the peer, for
         each call with a valid token.
         """
         self._on_login = on_login
         self._seconds_max = seconds_max
-        self.counts: Final = LoginCounts()
+        self.listener: Final = listener
+        self.counts: Final = counts or LoginCounts()
         self.security: Final = security
         self._image = image
         self._clock = clock
@@ -145,7 +148,7 @@ class GrpcLogins:
         except LoginPostponedError as error:
             await end_call(context, grpc.StatusCode.UNAVAILABLE, f"{error}; try again")
         except LoginError as error:
-            self.counts.failed[GRPC_LISTENER] += 1
+            self.counts.failed[self.listener] += 1
             self._log.info("grpc_login_failed peer=%s reason=%s", context.peer(), str(error)[:300])
             await asyncio.sleep(settings.failure_delay_ms / 1000)
             await abort(
@@ -191,7 +194,7 @@ class GrpcLogins:
                 context, grpc.StatusCode.UNAVAILABLE, "nobody can log in until the controllers answer; try again"
             )
         token = self._tokens.issue(result.login.user, expires_ms, of_provider=begun.mechanism == OAUTHBEARER)
-        self.counts.successful[GRPC_LISTENER] += 1
+        self.counts.successful[self.listener] += 1
         self._on_login(context.peer())
         return broker_pb2.LoginResponse(auth_bytes=result.token, token=token, lifetime_ms=lifetime_ms)
 

@@ -14,21 +14,22 @@ from ...cluster.process.time_slice import TimeSlice
 from ...proto import broker_pb2
 from ...proto.copies import COPY_OF
 from ...proto.delays import BINDING
-from ...proto.identifiers import BrokerId, TopicId
+from ...proto.identifiers import GRPC_LISTENER, BrokerId, TopicId
 from .description import describe_brokers, describe_missing_topic, describe_topic
 
 
 class MetadataDescriptions:
     """Describes topics and caches the descriptions. Lives on one event loop."""
 
-    def __init__(self) -> None:
+    def __init__(self, listener: str = GRPC_LISTENER) -> None:
+        self._listener = listener
         self._known: dict[TopicId, tuple[TopicImage, broker_pb2.TopicDescription]] = {}
         self._alive: frozenset[BrokerId] = frozenset()
 
     async def describe(self, image: MetadataImage, names: Iterable[str] | None) -> broker_pb2.MetadataResponse:
         """Describes the unfenced brokers and the topics in `names`, or all topics if that is None."""
         self._take(image)
-        result = describe_brokers(image)
+        result = describe_brokers(image, self._listener)
         time_slice = TimeSlice()
         for name in sorted(image.topics) if names is None else names:
             topic = image.topics.get(name)

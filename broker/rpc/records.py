@@ -26,7 +26,7 @@ from .throttling import while_logged_in
 
 
 class RecordsService(records_pb2_grpc.RecordsServicer):
-    """One instance serves all clients. It shares their logins and their budgets of memory with `broker`."""
+    """One instance serves a listener. It shares the logins and the budgets of memory with `broker`."""
 
     def __init__(
         self,

@@ -127,7 +127,7 @@ class BrokerService(
     TransactionCalls,
     broker_pb2_grpc.BrokerServicer,
 ):
-    """The gRPC service Broker. One instance serves all clients."""
+    """The gRPC service Broker. One instance serves all clients of a listener."""
 
     def __init__(
         self,
@@ -151,11 +151,17 @@ class BrokerService(
         if client_warnings is not None:
             self._parts = replace(self._parts, client_warnings=client_warnings)
         self._producer_ids = producer_ids
-        self._descriptions = MetadataDescriptions()
+        self._descriptions = MetadataDescriptions(self._parts.listener)
         self._memory = memory
         self._listeners = listeners
         self._large_batches = LargeBatches()
         self._produce_streams: dict[ProduceStream, None] = {}  # a shutdown ends the oldest first
+
+    def share_state_of(self, first: BrokerService) -> None:
+        """Makes this the service of a further listener. The limits, lists and shutdown of `first` then cover both."""
+        self._parts = replace(self._parts, callers=first.parts.callers)
+        self._large_batches = first._large_batches
+        self._produce_streams = first._produce_streams
 
     @property
     def parts(self) -> ServedParts:
@@ -444,7 +450,9 @@ class BrokerService(
         )
 
     def _hint(self, error: ErrorCode, topic: str, partition: int) -> broker_pb2.LeaderHint | None:
-        return leader_hint(self._image(), topic, partition) if error in _WITH_LEADER_HINT else None
+        return (
+            leader_hint(self._image(), topic, partition, self._parts.listener) if error in _WITH_LEADER_HINT else None
+        )
 
     # --- metadata --------------------------------------------------------------------------------------------
 

@@ -25,6 +25,7 @@ from kio.serial.errors import SerialError
 from kio.static.primitive import i8
 
 from ...proto.errors import NodeNotReadyError
+from ...proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS
 from ..config import parse_bootstrap_servers
 from ..structs import BrokerAddress
 
@@ -35,7 +36,6 @@ _SECONDS_MAX: Final = 2.0
 _RESPONSE_BYTES_MAX: Final = 1 << 20
 _BROKER_RESOURCE: Final = 4
 _KEYS: Final = ("advertised.listeners", "listeners")
-_GRPC: Final = "GRPC"
 _ANY_HOST: Final = ("0.0.0.0", "::")
 _NO_BROKER: Final = (OSError, ValueError, struct.error, EOFError, IndexError, SerialError)
 """The errors to expect if the listener is not a Kafka broker, and so may send anything."""
@@ -95,15 +95,25 @@ def grpc_addresses(kafka: BrokerAddress) -> list[BrokerAddress]:
         )
         response = kafka_call(connection, DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
         values = {config.name: config.value for result in response.results for config in result.configs}
-        return [BrokerAddress(kafka.host, each.port) if each.host in _ANY_HOST else each for each in _addresses(values)]
+        addresses = _addresses_beside({broker.host for broker in cluster.brokers}, values)
+        return [BrokerAddress(kafka.host, each.port) if each.host in _ANY_HOST else each for each in addresses]
     return []
 
 
-def _addresses(values: dict[str, str | None]) -> Iterator[BrokerAddress]:
+def _addresses_beside(kafka_hosts: set[str], values: dict[str, str | None]) -> list[BrokerAddress]:
+    """Returns the addresses of the gRPC listener that is advertised at one of these hosts, or else those of GRPC."""
+    for name in GRPC_LISTENERS:
+        addresses = list(_addresses(values, name))
+        if addresses and addresses[0].host in kafka_hosts:
+            return addresses
+    return list(_addresses(values, GRPC_LISTENER))
+
+
+def _addresses(values: dict[str, str | None], wanted_name: str) -> Iterator[BrokerAddress]:
     for key in _KEYS:
         for listener in (values.get(key) or "").split(","):
             name, separator, address = listener.strip().partition("://")
-            if separator and name.upper() == _GRPC:
+            if separator and name.upper() == wanted_name:
                 yield from parse_bootstrap_servers(address)
 
 

@@ -220,10 +220,14 @@ def _add_files(response: Any, file: FileDescriptor) -> None:
     response.file_descriptor_response.file_descriptor_proto.extend(each.serialized_pb for each in files.values())
 
 
-def add_standard_services(server: grpc.aio.Server, services: Iterable[str]) -> Health:
-    """Adds both to a server that has these services. Returns the one that must be told when the server is ready."""
+def add_standard_services(server: grpc.aio.Server, services: Iterable[str], health: Health | None = None) -> Health:
+    """Adds both to a server that has these services. Returns the one that must be told when the server is ready.
+
+    :param health: that of another server, if the two are always ready together
+    """
     services = tuple(services)
-    health, reflection = Health(services), Reflection((*services, *_NAMES))
+    health = health or Health(services)
+    reflection = Reflection((*services, *_NAMES))
     check = grpc.unary_unary_rpc_method_handler(
         health.check, _HealthRequest.FromString, _HealthResponse.SerializeToString
     )

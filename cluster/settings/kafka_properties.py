@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...proto.errors import KafkaConfigurationError
-from ...proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
+from ...proto.identifiers import GRPC_EXTERNAL_LISTENER, GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
 from ...transport.node_identity import NodeRole
 from .added_listeners import LOOPBACK_HOST, AddedListeners
 from .config_errors import ConfigErrors
@@ -24,7 +24,7 @@ from .providers import PROVIDERS, with_provided_values
 
 CONTROLLER_LISTENER: Final = "CONTROLLER"
 _OWN_LISTENERS: Final = frozenset({GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER, CONTROLLER_LISTENER})
-_NOT_FOR_KAFKA: Final = _OWN_LISTENERS - {KAFKA_LISTENER}
+_NOT_FOR_KAFKA: Final = (_OWN_LISTENERS - {KAFKA_LISTENER}) | {GRPC_EXTERNAL_LISTENER}
 PROTOCOL_MAP: Final = "listener.security.protocol.map"
 _PLAINTEXT: Final = "PLAINTEXT"
 _PROTECTED: Final = frozenset({"SSL", "SASL_PLAINTEXT", "SASL_SSL"})
@@ -247,7 +247,12 @@ def _own_names(listeners: str, protocols: Mapping[str, str], controllers: set[st
     So the brokers of a cluster agree on the name, whatever their files call it.
     """
     own_names = {name: CONTROLLER_LISTENER if name in controllers else name for name in _names(listeners)}
-    free = [name for name, own in own_names.items() if own not in _OWN_LISTENERS]
+    if GRPC_EXTERNAL_LISTENER in own_names and GRPC_EXTERNAL_LISTENER not in protocols:
+        raise KafkaConfigurationError(
+            f"listeners: {GRPC_EXTERNAL_LISTENER} has no default protocol; add {GRPC_EXTERNAL_LISTENER}:SASL_SSL to "
+            f"{PROTOCOL_MAP}, or {GRPC_EXTERNAL_LISTENER}:PLAINTEXT if it is meant to be open"
+        )
+    free = [name for name, own in own_names.items() if own != KAFKA_LISTENER and own not in _NOT_FOR_KAFKA]
     for name in free:
         if protocols.get(name, name) not in SECURITY_PROTOCOLS:
             raise KafkaConfigurationError(

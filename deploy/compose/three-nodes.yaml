@@ -2,7 +2,8 @@
 #
 #   programs on this machine       localhost:9092,localhost:9093,localhost:9094
 #   programs in other containers   klamm-1:29092,klamm-2:29092,klamm-3:29092
-#   Klamm's own clients, in containers   klamm-1:9192,klamm-2:9192,klamm-3:9192
+#   the SDK on this machine        localhost:9192,localhost:9193,localhost:9194, which is its default
+#   the SDK in other containers    klamm-1:9192,klamm-2:9192,klamm-3:9192
 #   the schema registry            http://localhost:8081, or http://registry:8081
 #
 # A client must be able to reach the address that a node tells it, so there is a listener for outside and one for inside.
@@ -20,6 +21,7 @@ x-node: &node
 x-cluster: &cluster
   CLUSTER_ID: klamm-compose
   KAFKA_CONTROLLER_QUORUM_VOTERS: 1@klamm-1:9292,2@klamm-2:9292,3@klamm-3:9292
+  KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: GRPC_EXTERNAL:PLAINTEXT
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 3
   KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: 3
@@ -52,9 +54,11 @@ services:
     environment:
       <<: *cluster
       KAFKA_NODE_ID: 1
-      KAFKA_ADVERTISED_LISTENERS: KAFKA://localhost:9092,INSIDE://klamm-1:29092,GRPC://klamm-1:9192,NODES://klamm-1:9392
+      KAFKA_LISTENERS: KAFKA://:9092,INSIDE://:29092,GRPC_EXTERNAL://:19192,GRPC://:9192,NODES://:9392
+      KAFKA_ADVERTISED_LISTENERS: KAFKA://localhost:9092,INSIDE://klamm-1:29092,GRPC_EXTERNAL://localhost:9192,GRPC://klamm-1:9192,NODES://klamm-1:9392
     ports:
       - 127.0.0.1:9092:9092
+      - 127.0.0.1:9192:19192
     volumes:
       - data-1:/var/lib/kafka/data
       - certificate-1:/etc/kafka/node:ro
@@ -66,9 +70,11 @@ services:
     environment:
       <<: *cluster
       KAFKA_NODE_ID: 2
-      KAFKA_ADVERTISED_LISTENERS: KAFKA://localhost:9093,INSIDE://klamm-2:29092,GRPC://klamm-2:9192,NODES://klamm-2:9392
+      KAFKA_LISTENERS: KAFKA://:9093,INSIDE://:29092,GRPC_EXTERNAL://:19192,GRPC://:9192,NODES://:9392
+      KAFKA_ADVERTISED_LISTENERS: KAFKA://localhost:9093,INSIDE://klamm-2:29092,GRPC_EXTERNAL://localhost:9193,GRPC://klamm-2:9192,NODES://klamm-2:9392
     ports:
       - 127.0.0.1:9093:9093
+      - 127.0.0.1:9193:19192
     volumes:
       - data-2:/var/lib/kafka/data
       - certificate-2:/etc/kafka/node:ro
@@ -80,9 +86,11 @@ services:
     environment:
       <<: *cluster
       KAFKA_NODE_ID: 3
-      KAFKA_ADVERTISED_LISTENERS: KAFKA://localhost:9094,INSIDE://klamm-3:29092,GRPC://klamm-3:9192,NODES://klamm-3:9392
+      KAFKA_LISTENERS: KAFKA://:9094,INSIDE://:29092,GRPC_EXTERNAL://:19192,GRPC://:9192,NODES://:9392
+      KAFKA_ADVERTISED_LISTENERS: KAFKA://localhost:9094,INSIDE://klamm-3:29092,GRPC_EXTERNAL://localhost:9194,GRPC://klamm-3:9192,NODES://klamm-3:9392
     ports:
       - 127.0.0.1:9094:9094
+      - 127.0.0.1:9194:19192
     volumes:
       - data-3:/var/lib/kafka/data
       - certificate-3:/etc/kafka/node:ro

@@ -30,7 +30,7 @@ from ...cluster.settings.node_network_keys import SOCKET_DIR, NodeNetworkConfig
 from ...cluster.settings.setting import keys_of
 from ...controller.config import QUORUM_ID, VOTERS
 from ...proto.errors import KafkaConfigurationError
-from ...proto.identifiers import GRPC_LISTENER, KAFKA_LISTENER, NODES_LISTENER
+from ...proto.identifiers import GRPC_LISTENER, GRPC_LISTENERS, KAFKA_LISTENER, NODES_LISTENER
 from ..machine.properties import properties_text
 from .first_topics import FirstTopic, take_first_topics
 from .other_images import command_refusals, translate_old_settings, unknown_image_refusals, with_apaches_names
@@ -343,7 +343,7 @@ def open_listener(found: Mapping[str, str]) -> str | None:
     """Returns the host:port at which a program in the container reaches its node without TLS or login. `found` holds
     the node's settings.
     """
-    protocols, others = _protocols(found), {*_controller_names(found), GRPC_LISTENER, NODES_LISTENER}
+    protocols, others = _protocols(found), {*_controller_names(found), *GRPC_LISTENERS, NODES_LISTENER}
     for name, host, port in _parts(found.get("listeners", "")):
         if name.upper() not in others and protocols.get(name.upper(), _PLAINTEXT) == _PLAINTEXT:
             return f"{'127.0.0.1' if host == _ANYWHERE else host}:{port}"

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from ....proto.broker_pb2 import DescribeClusterRequest, DescribeClusterResponse, MetadataRequest
 from ....proto.errors import KafkaError
+from ....proto.identifiers import GRPC_LISTENERS
 from ...config import admin_config
 from ...network.cluster_client import ClusterClient
 from ...network.loop_thread import loop_thread
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
 
 RESPONSE_MS: Final = 3000
 CONTROLLER_RESPONSE_MS: Final = 1000
-GRPC_LISTENER: Final = "GRPC"
 KAFKA_LISTENER: Final = "KAFKA"
 _LOOPBACK: Final = "127.0.0.1"
 
@@ -150,7 +150,7 @@ def _is_closed(broker: BrokerDescription) -> bool:
 def _kafka_address(broker: BrokerDescription) -> str | None:
     """Returns the address for Kafka clients. If there are several, it is that of the listener KAFKA, or the first."""
     for endpoint in sorted(broker.endpoints, key=lambda endpoint: endpoint.name != KAFKA_LISTENER):
-        if endpoint.name != GRPC_LISTENER:
+        if endpoint.name not in GRPC_LISTENERS:
             return str(BrokerAddress(endpoint.host, endpoint.port))
     return None
 

@@ -53,6 +53,11 @@ external:
   #  - kafka.example.com:30094
   #  - kafka.example.com:30095
   #  - kafka.example.com:30096
+  # Whether the SDK can connect too, at the same hosts and at ports that are higher by 100. Its listener, GRPC_EXTERNAL,
+  # gets the same protocol, and a copy of the `settings` that begin with listener.name.external. By default it is on with
+  # SASL_SSL and PLAINTEXT. With SSL, check first that it asks for certificates if EXTERNAL does. SASL_PLAINTEXT also
+  # needs sasl.plain.without.tls.enable.
+  grpc: null
 
 # A schema registry at RELEASE-registry:8081, for programs inside of Kubernetes.
 registry:

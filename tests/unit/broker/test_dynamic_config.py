@@ -74,7 +74,7 @@ async def running(folder: Path, properties: Mapping[str, str] = {}) -> AsyncIter
     assert config.kafka is not None
     async with one_broker(folder, config.kafka) as (broker, serving):
         watch = ConnectionWatch(config.grpc_limits, Mock(), has_logins=False)
-        parts = ReconfigurableParts(serving.listener, None, watch, broker.replica_manager.log_dirs, broker.groups)
+        parts = ReconfigurableParts(serving.listener, {}, watch, broker.replica_manager.log_dirs, broker.groups)
         dynamic = DynamicConfig(config, parts.prepare, broker.replica_manager.partitions.problems)
         yield Running(broker, serving, parts, dynamic, MetadataImage.empty())
 

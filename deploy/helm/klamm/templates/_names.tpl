@@ -58,6 +58,24 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $protocol -}}
 {{- end }}
 
+{{- /* Not empty if the SDK can connect from outside. */}}
+{{- define "klamm.hasExternalGrpc" -}}
+{{- if .Values.external.type -}}
+{{- $isOn := has (include "klamm.externalProtocol" .) (list "SASL_SSL" "PLAINTEXT") -}}
+{{- if kindIs "bool" .Values.external.grpc }}{{ $isOn = .Values.external.grpc }}{{ end -}}
+{{- if $isOn }}true{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{- /* The port and the address for the SDK that belong to one of external.addresses. */}}
+{{- define "klamm.grpcPort" -}}
+{{- regexFind "[0-9]+$" . | add 100 -}}
+{{- end }}
+
+{{- define "klamm.grpcAddress" -}}
+{{- regexReplaceAll "[0-9]+$" . (include "klamm.grpcPort" .) -}}
+{{- end }}
+
 {{- /* The settings that all nodes share, as YAML. Those in the values replace those of the chart. */}}
 {{- define "klamm.settings" -}}
 {{- $own := dict "controller.quorum.voters" (include "klamm.voters" .) -}}
@@ -83,13 +101,23 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if .Values.external.type -}}
 {{- $protocol := include "klamm.externalProtocol" . -}}
 {{- $protocols := get $own "listener.security.protocol.map" | default "KAFKA:PLAINTEXT,GRPC:PLAINTEXT" -}}
-{{- if regexMatch "(?i)(^|,) *EXTERNAL *:" $protocols -}}
-{{- fail "settings: take EXTERNAL out of listener.security.protocol.map, and set external.protocol" -}}
+{{- if regexMatch "(?i)(^|,) *(GRPC_)?EXTERNAL *:" $protocols -}}
+{{- fail "settings: take EXTERNAL and GRPC_EXTERNAL out of listener.security.protocol.map, and set external.protocol" -}}
 {{- end -}}
 {{- $_ := set $own "listener.security.protocol.map" (printf "%s,EXTERNAL:%s" $protocols $protocol) -}}
 {{- $hasKey := regexMatch "(^| )(listener.name.external.)?ssl.keystore.(location|key)( |$)" (keys $own | join " ") -}}
 {{- if and (hasSuffix "SSL" $protocol) (not $hasKey) -}}
 {{- $_ := set $own "listener.name.external.ssl.keystore.location" "/etc/kafka/node/node.pem" -}}
+{{- end -}}
+{{- if include "klamm.hasExternalGrpc" . -}}
+{{- $_ := set $own "listener.security.protocol.map" (printf "%s,EXTERNAL:%s,GRPC_EXTERNAL:%s" $protocols $protocol $protocol) -}}
+{{- range $key := keys $own -}}
+{{- $copy := replace "listener.name.external." "listener.name.grpc_external." $key -}}
+{{- /* gRPC listeners have no limits of their own. */ -}}
+{{- if not (or (hasKey $own $copy) (hasPrefix "listener.name.external.max." $key)) -}}
+{{- $_ := set $own $copy (get $own $key) -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- toYaml $own -}}

@@ -15,6 +15,9 @@ spec:
         - port: 9094
         {{- end }}
         - port: 9192
+        {{- if include "klamm.hasExternalGrpc" $ }}
+        - port: 9194
+        {{- end }}
     {{- /* A rule with an empty list would let everybody in. */}}
     {{- with .Values.monitoringFrom }}
     - ports:

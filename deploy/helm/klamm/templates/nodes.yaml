@@ -132,6 +132,10 @@ spec:
             {{- end }}
             - name: grpc
               containerPort: 9192
+            {{- if include "klamm.hasExternalGrpc" $ }}
+            - name: grpc-external
+              containerPort: 9194
+            {{- end }}
             - name: controller
               containerPort: 9292
             - name: nodes

@@ -56,5 +56,13 @@ spec:
       {{- if eq $.Values.external.type "NodePort" }}
       nodePort: {{ regexFind "[0-9]+$" $address }}
       {{- end }}
+    {{- if include "klamm.hasExternalGrpc" $ }}
+    - name: grpc
+      port: {{ include "klamm.grpcPort" $address }}
+      targetPort: grpc-external
+      {{- if eq $.Values.external.type "NodePort" }}
+      nodePort: {{ include "klamm.grpcPort" $address }}
+      {{- end }}
+    {{- end }}
 {{- end }}
 {{- end }}

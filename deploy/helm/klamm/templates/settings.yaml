@@ -31,8 +31,10 @@ data:
     listeners=KAFKA://0.0.0.0:9092,GRPC://0.0.0.0:9192,NODES://0.0.0.0:9392
       {{- if $votes }},CONTROLLER://0.0.0.0:9292{{ end }}
       {{- if $.Values.external.type }},EXTERNAL://0.0.0.0:9094{{ end }}
+      {{- if include "klamm.hasExternalGrpc" $ }},GRPC_EXTERNAL://0.0.0.0:9194{{ end }}
     advertised.listeners=KAFKA://{{ $inside }}:9092,GRPC://{{ $inside }}:9192,NODES://{{ $pod }}.{{ $name }}-nodes:9392
       {{- if $.Values.external.type }},EXTERNAL://{{ index $.Values.external.addresses $node }}{{ end }}
+      {{- if include "klamm.hasExternalGrpc" $ }},GRPC_EXTERNAL://{{ include "klamm.grpcAddress" (index $.Values.external.addresses $node) }}{{ end }}
     {{- range $key, $value := $settings }}
     {{ $key }}={{ if and (kindIs "float64" $value) (eq (floor $value) $value) }}{{ int64 $value }}{{ else }}{{ $value }}{{ end }}
     {{- end }}

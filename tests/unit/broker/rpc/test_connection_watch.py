@@ -181,7 +181,7 @@ def test_a_connection_that_has_ended_is_forgotten() -> None:
 def test_a_client_is_gone_once_it_has_closed_its_end_even_if_the_server_has_not_noticed() -> None:
     watch = ConnectionWatch(GrpcLimits(), memory(), has_logins=False)
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
-        watch._address = server.getsockname()
+        watch._addresses = [server.getsockname()]
         with server.accept()[0] as accepted:
             assert asyncio.run(watch.open_peers()) == {client.getsockname()}
             client.close()

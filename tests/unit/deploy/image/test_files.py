@@ -57,7 +57,8 @@ def test_nodes_are_closed_and_ports_advertised_for_localhost_are_published(file:
         assert kafka is not None
         inside = {str(each.advertised) for each in kafka.listeners if each.name == "INSIDE"}
         assert inside == {f"{name}:29092"}
-        for each in kafka.listeners:
+        assert any(str(grpc.advertised).startswith("localhost:") for grpc in config.broker.grpc_listeners)
+        for each in config.broker.client_listeners:
             advertised = each.advertised
             if advertised is not None and advertised.host == "localhost":
                 assert f"127.0.0.1:{advertised.port}:{each.listen.port}" in service["ports"]

@@ -87,7 +87,12 @@ def test_a_node_cannot_ask_for_the_authority_and_an_update_leaves_it(make: Calla
 @both
 def test_only_the_ports_for_clients_are_open_to_every_pod(make: Callable[[], list[Manifest]]) -> None:
     rules = the_one(make(), "NetworkPolicy")["spec"]["ingress"]
-    assert {each["port"] for rule in rules if not rule.get("from") for each in rule["ports"]} <= {9092, 9094, 9192}
+    assert {each["port"] for rule in rules if not rule.get("from") for each in rule["ports"]} <= {
+        9092,
+        9094,
+        9192,
+        9194,
+    }
     (monitoring,) = (rule["from"] for rule in rules if {"port": 9404} in rule.get("ports", ()))
     assert monitoring == [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "monitoring"}}}]
 
@@ -97,6 +102,24 @@ def test_clients_outside_need_tls_and_a_password_by_default(start: Start) -> Non
     assert isinstance(config, BrokerConfig) and config.kafka is not None
     (outside,) = (each for each in config.kafka.listeners if each.name == "EXTERNAL")
     assert outside.security.tls is not None and outside.security.sasl is not None
+
+
+def test_the_sdk_outside_has_a_port_that_is_protected_like_that_for_kafka_clients(start: Start) -> None:
+    manifests = chart_manifests(
+        nodes=4, external=EXTERNAL, settings={"listener.name.external.sasl.enabled.mechanisms": "SCRAM-SHA-512"}
+    )
+    config = start(manifests, "events-3")
+    assert isinstance(config, BrokerConfig)
+    listeners = {listener.name: listener for listener in config.client_listeners}
+    grpc = listeners["GRPC_EXTERNAL"]
+    assert str(grpc.advertised) == "kafka-3.example.org:9194"
+    assert grpc.security.tls is not None and grpc.security.tls == listeners["EXTERNAL"].security.tls
+    assert grpc.security.sasl is not None and list(grpc.security.sasl.mechanisms) == ["SCRAM-SHA-512"]
+    (service,) = (manifest for manifest in manifests if manifest["metadata"]["name"] == "events-3-external")
+    targets = {port["port"]: port["targetPort"] for port in service["spec"]["ports"]}
+    assert {"name": targets[9194], "containerPort": grpc.listen.port} in pod_of(manifests)["containers"][0]["ports"]
+    assert {"port": grpc.listen.port} in the_one(manifests, "NetworkPolicy")["spec"]["ingress"][0]["ports"]
+    assert "9194" not in str(chart_manifests(nodes=4, external=EXTERNAL | {"grpc": False}))
 
 
 def test_values_replace_what_the_chart_would_do() -> None:

@@ -1,0 +1,95 @@
+"""The SDK reaches brokers in containers through their listener GRPC_EXTERNAL."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+from harness.free_ports import free_range
+from harness.samples import run_shell
+from harness.waiting import wait_for
+from klamm.client import Admin, Consumer, Producer, SaslAuthenticationFailedError, TopicPartition
+
+pytestmark = pytest.mark.integration
+
+
+@contextmanager
+def node(folder: Path, settings: str) -> Iterator[None]:
+    (folder / "node.properties").write_text(
+        f"process.roles=broker,controller\nnode.id=1\nlog.dirs={folder}/broker\nmetadata.log.dir={folder}/controller\n"
+        f"offsets.topic.replication.factor=1\n{settings}"
+    )
+    run_shell("klamm node format new --config node.properties", folder)
+    command = [str(Path(sys.executable).with_name("klamm")), "node", "start", "--config", "node.properties"]
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout is not None
+            assert any("READY" in line for line in process.stdout)
+            yield
+        finally:
+            process.kill()
+
+
+def write_read_and_commit(**arguments: Any) -> None:
+    with Producer(**arguments) as producer:
+        producer.send("orders", b"lamp", partition=0)
+    with Consumer("orders", group_id="billing", auto_offset_reset="earliest", **arguments) as consumer:
+        assert next(consumer).value == b"lamp"
+        consumer.commit()
+        assert consumer.committed(TopicPartition("orders", 0)) == 1
+
+
+def addresses(count: int) -> list[str]:
+    first = free_range(count)
+    return [f"127.0.0.1:{first + step}" for step in range(count)]
+
+
+def test_a_client_outside_is_told_only_addresses_that_it_can_reach(tmp_path: Path) -> None:
+    controller, inside, outside, kafka = addresses(4)
+    settings = f"""
+        controller.quorum.voters=1@{controller}
+        listeners=CONTROLLER://{controller},GRPC://{inside},GRPC_EXTERNAL://{outside},KAFKA://{kafka}
+        advertised.listeners=GRPC://127.0.0.2:1
+        listener.security.protocol.map=GRPC_EXTERNAL:PLAINTEXT
+    """
+    with node(tmp_path, settings):
+        write_read_and_commit(bootstrap_servers=kafka)
+        assert "healthy" in run_shell(f"klamm status --wait --bootstrap-servers {outside}", tmp_path)
+        for address, serves_nodes in ((inside, True), (outside, False)):
+            with grpc.insecure_channel(address) as channel:
+                status = channel.unary_unary("/klamm.v1.Replication/HighWatermarks").future(b"", timeout=20).code()
+            assert (status is not grpc.StatusCode.UNIMPLEMENTED) is serves_nodes
+
+
+def test_clients_outside_log_in_while_those_inside_need_not(tmp_path: Path) -> None:
+    controller, inside, outside = addresses(3)
+    run_shell("klamm certs ca shop && klamm certs node 1 127.0.0.1", tmp_path)
+    settings = f"""
+        controller.quorum.voters=1@{controller}
+        listeners=CONTROLLER://{controller},GRPC://{inside},GRPC_EXTERNAL://{outside}
+        listener.security.protocol.map=GRPC_EXTERNAL:SASL_SSL
+        listener.name.grpc_external.ssl.keystore.location={tmp_path}/certs/node-1.pem
+        socket.connection.setup.timeout.ms=2000
+    """
+    tls: dict[str, Any] = {"bootstrap_servers": outside, "ssl_cafile": tmp_path / "certs/ca.pem"}
+    login = {"sasl_mechanism": "SCRAM-SHA-512", "sasl_plain_username": "ann", "sasl_plain_password": "a-long-secret"}
+    with node(tmp_path, settings), Admin(bootstrap_servers=inside) as admin:
+        admin.set_password("ann", "a-long-secret")
+        [before] = admin.list_connections().connections
+        with pytest.raises(SaslAuthenticationFailedError):
+            write_read_and_commit(security_protocol="SSL", **tls)
+        write_read_and_commit(security_protocol="SASL_SSL", **tls, **login)
+
+        # The broker closes a connection that does not log in, but not the older one at the open listener.
+        states: list[grpc.ChannelConnectivity] = []
+        with grpc.secure_channel(outside, grpc.ssl_channel_credentials(tls["ssl_cafile"].read_bytes())) as channel:
+            channel.subscribe(states.append, try_to_connect=True)
+            wait_for(lambda: grpc.ChannelConnectivity.READY in states[:-1])
+            channel.unsubscribe(states.append)
+        assert [connection.port for connection in admin.list_connections().connections] == [before.port]
