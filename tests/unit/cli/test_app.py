@@ -126,22 +126,26 @@ def test_an_existing_cluster_keeps_its_ports(klamm: Klamm, taken_port: int) -> N
 
 
 @pytest.mark.parametrize(
-    ("combined", "number_of_nodes", "is_stuck"),
-    [(False, 3, False), (False, 5, False), (True, 3, False), (True, 5, True)],
+    ("paused", "expected_starts"),
+    [((), [["controller-3", "broker-3"]]), ((1, 2), []), ((1,), [["controller-3", "broker-3"]])],
 )
-def test_up_says_how_to_bring_back_a_quorum(
-    klamm: Klamm, monkeypatch: pytest.MonkeyPatch, combined: bool, number_of_nodes: int, is_stuck: bool
+def test_up_starts_the_nodes_that_are_down_together_if_they_can_have_a_quorum(
+    klamm: Klamm, monkeypatch: pytest.MonkeyPatch, paused: tuple[int, ...], expected_starts: list[list[str]]
 ) -> None:
-    """All controllers but the first were killed. A broker in the same process can serve only with a quorum."""
-    cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(number_of_nodes, number_of_nodes, combined=combined))
-    alive = {"controller-1", "broker-1"} | ({spec.name for spec in cluster.layout.brokers} if not combined else set())
-    states = {s.name: ProcessState.RUNNING if s.name in alive else ProcessState.DOWN for s in cluster.layout.nodes}
+    cluster = StandingCluster.create(Path(".klamm"), ClusterPlan(3, 3))
+    states = {spec.name: ProcessState.RUNNING for spec in cluster.layout.nodes}
+    states |= dict.fromkeys(("controller-3", "broker-3"), ProcessState.DOWN)
+    states |= {f"controller-{number}": ProcessState.PAUSED for number in paused}
+    starts: list[list[str]] = []
     monkeypatch.setattr(StandingCluster, "states", lambda _: states)
     monkeypatch.setattr(StandingCluster, "status", lambda _: _status())
+    monkeypatch.setattr(
+        StandingCluster, "start_node", lambda _, *specs, **__: starts.append([spec.name for spec in specs])
+    )
     done = klamm("up")
-    assert done.code == 1
-    assert ("`klamm down` and then `klamm up`" in done.errors) is is_stuck
-    assert (f"klamm {'broker' if combined else 'controller'} start 2\n" in done.output) is not is_stuck
+    assert starts == expected_starts
+    assert done.code == (1 if paused else 0)
+    assert all(f"klamm controller resume {number}" in done.output for number in paused)
 
 
 @pytest.mark.parametrize(
