@@ -20,6 +20,8 @@ from .consumer_core import ConsumerCore
 from .group.consumer_group import ConsumerGroup
 from .group.rebalance import OnLoop, Steps
 
+_WAIT_S_MIN: Final = 1e-6
+"""Rounding can leave less than a tick of the clock until a deadline. Waiting for just that would never reach it."""
 _WAIT_S_MAX: Final = 3600.0
 
 
@@ -79,7 +81,7 @@ class AsyncMembership:
         """Waits until something about the consumer changes, or until the time is over."""
         self._changed.clear()
         with suppress(TimeoutError):
-            async with asyncio.timeout(min(seconds, _WAIT_S_MAX)):
+            async with asyncio.timeout(min(max(seconds, _WAIT_S_MIN), _WAIT_S_MAX)):
                 await self._changed.wait()
 
     async def wait_for_partitions(self, caller: Caller, timeout_ms: float) -> None:
