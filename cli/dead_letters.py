@@ -31,6 +31,12 @@ if TYPE_CHECKING:
     from ..client.admin import Admin
 
 Queue = Annotated[str, typer.Argument(help="The id of the share group.", autocompletion=complete_queue)]
+ServiceTopic = Annotated[
+    str | None,
+    typer.Option(
+        "--topic", metavar="TOPIC", help="The dead-letter topic of a service. Pass its consumer group as the queue."
+    ),
+]
 
 _TEXT_LENGTH_MAX: Final = 60
 _LOST_SHOWN_MAX: Final = 10
@@ -41,6 +47,7 @@ def show(
     queue: Queue,
     with_sent: Annotated[bool, typer.Option("--all", help="Also show those that were sent back.")] = False,
     last: Annotated[int, typer.Option("--last", "-n", min=1, metavar="N", help="Show at most the last N.")] = 100,
+    topic: ServiceTopic = None,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
@@ -54,7 +61,7 @@ def show(
         kept.setdefault(letter.record.partition, deque(maxlen=last)).append(letter)
 
     with connected_admin(servers) as admin:
-        found = _letters_of(admin, servers, queue)
+        found = _letters_of(admin, servers, queue, topic)
         found.read(keep, with_sent=with_sent)
     letters = sorted((each for some in kept.values() for each in some), key=lambda each: each.record.timestamp)[-last:]
     if as_json:
@@ -80,6 +87,7 @@ def send_back(
         bool, typer.Option("--skip-lost", help="Skip dead letters whose jobs cannot be read any more.")
     ] = False,
     execute: Annotated[bool, typer.Option("--execute/--dry-run", help="Send them. Default: only count them.")] = False,
+    topic: ServiceTopic = None,
     bootstrap_servers: BootstrapServers = None,
     as_json: Json = False,
 ) -> None:
@@ -90,7 +98,7 @@ def send_back(
     servers = reachable_servers(bootstrap_servers)
     with connected_admin(servers) as admin:
         try:
-            jobs, lost, _ = _letters_of(admin, servers, queue).send_back(
+            jobs, lost, _ = _letters_of(admin, servers, queue, topic).send_back(
                 execute=execute, limit=limit, from_source=from_source, again=again, skip_lost=skip_lost
             )
         except LostJobError as error:
@@ -120,8 +128,8 @@ def _print_result(sent: int, lost: list[str], *, execute: bool) -> None:
         say("Nothing was changed. To send them, add --execute.")
 
 
-def _letters_of(admin: Admin, servers: str | None, queue: str) -> DeadLetters:
-    return DeadLetters(admin, {"bootstrap_servers": servers, "client_id": "klamm-cli"}, queue)
+def _letters_of(admin: Admin, servers: str | None, queue: str, topic: str | None) -> DeadLetters:
+    return DeadLetters(admin, {"bootstrap_servers": servers, "client_id": "klamm-cli"}, queue, service_topic=topic)
 
 
 def _row(letter: DeadLetter) -> tuple[object, ...]:

@@ -1,4 +1,4 @@
-"""The dead letters of a share group (KIP-1191): reads them, sends them back to their topics, or discards them.
+"""The dead letters of a share group (KIP-1191) or a service: reads them, sends them back, or discards them.
 
 A dead letter stays in its topic when it is sent back. The progress is stored as the committed offsets of a
 consumer group, in one transaction with the records. So neither a second run nor two at once send a letter twice.
@@ -99,15 +99,27 @@ class SentBack(NamedTuple):
 
 
 class DeadLetters:
-    """The dead letters of one queue. Its methods block, and raise `KafkaError`."""
+    """The dead letters of one queue or service. Its methods block, and raise `KafkaError`."""
 
     def __init__(
-        self, admin: Admin, settings: Mapping[str, Any], queue: str, on_poll: Callable[[], object] = lambda: None
+        self,
+        admin: Admin,
+        settings: Mapping[str, Any],
+        queue: str,
+        on_poll: Callable[[], object] = lambda: None,
+        *,
+        service_topic: str | None = None,
     ) -> None:
-        """`settings` are those of the clients. `on_poll` is called often while reading, and can raise to stop that."""
+        """`settings` are those of the clients. `on_poll` is called often while reading, and can raise to stop that.
+
+        For a service, `queue` is its consumer group, and `service_topic` is the `dead_letter_topic` of its `run`.
+        """
         self._admin, self._settings, self._queue, self._on_poll = admin, settings, queue, on_poll
-        self.topic: Final = queue_settings(admin, queue)[DEAD_LETTER_TOPIC]
+        self._is_service = bool(service_topic)
+        self.topic: Final = service_topic or queue_settings(admin, queue)[DEAD_LETTER_TOPIC]
         if not self.topic:
+            if any(group.group_id == queue for group in admin.list_consumer_groups(types=("classic", "consumer"))):
+                raise KafkaError(f"{queue!r} is a consumer group; name the topic of its dead letters with --topic")
             admin.describe_share_groups([queue])  # its error comes first
             raise KafkaError(f"{queue!r} has no dead-letter topic. To give it one, run: klamm queues setup {queue}")
 
@@ -132,7 +144,8 @@ class DeadLetters:
                 is_sent_back = record.offset < sent_until.get(TopicPartition(self.topic, record.partition), 0)
                 on_letter(DeadLetter(record, origin, is_sent_back))
 
-        with self._consumer() as consumer:
+        # A service writes its letters in transactions, and writes them again if one is aborted.
+        with self._consumer("read_committed") as consumer:
             partitions = partitions_of(consumer, [self.topic], ())
             firsts, ends = consumer.beginning_offsets(partitions), consumer.end_offsets(partitions)
             consumer.assign(partitions)
@@ -154,7 +167,8 @@ class DeadLetters:
         from ..arguments import FOR_ANY_RECORD
         from ..producer import Producer
 
-        chosen, partitions = self._new_selection(only), set(self._admin.list_share_group_offsets(self._queue))
+        chosen = self._new_selection(only)
+        partitions = self._input_partitions()
 
         def read(add: Callable[[DeadLetter], None]) -> None:
             def add_if_chosen(letter: DeadLetter) -> None:
@@ -168,7 +182,7 @@ class DeadLetters:
             return job_of(letter, partitions, partial(read_original, sources), from_source=from_source)
 
         with ExitStack() as stack:
-            sources, producer = stack.enter_context(self._consumer()), None
+            sources, producer = stack.enter_context(self._consumer("read_uncommitted")), None
             if execute:
                 arguments: Any = {**self._settings, **FOR_ANY_RECORD, "transactional_id": PROGRESS_PREFIX + self._queue}
                 producer = stack.enter_context(Producer(**arguments))
@@ -219,10 +233,15 @@ class DeadLetters:
         committed = self._admin.list_consumer_group_offsets(PROGRESS_PREFIX + self._queue)
         return {name: each.offset for name, each in committed.items()}
 
-    def _consumer(self) -> Consumer:
+    def _input_partitions(self) -> set[TopicPartition]:
+        if self._is_service:
+            return set(self._admin.list_consumer_group_offsets(self._queue))
+        return set(self._admin.list_share_group_offsets(self._queue))
+
+    def _consumer(self, isolation_level: str) -> Consumer:
         from ..consumer import Consumer
 
-        return Consumer(**{**self._settings, **_CONSUMER})
+        return Consumer(**{**self._settings, **_CONSUMER, "isolation_level": isolation_level})
 
 
 def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | None:
