@@ -26,6 +26,10 @@ from .consume.group.offsets import CommitCallback
 from .consume.group.rebalance import Steps
 from .consume.subscription import Subscription
 from .consumer_record import K, V
+from .producer import AsyncProducer
+from .service.loop import ServiceLoop
+from .service.options import RunOptions
+from .service.signals import stopped_by_signals
 from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
 
 Result = TypeVar("Result")
@@ -189,6 +193,29 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
             raise
         finally:
             core.poll_ends(caller)
+
+    async def run(
+        self,
+        handler: Callable[[ConsumerRecord[V, K]], object],
+        producer: AsyncProducer | None = None,
+        *,
+        dead_letter_topic: str | None = None,
+        attempts: int = 3,
+        retry_backoff_ms: int = 100,
+        max_consecutive_failures: int = 10,
+    ) -> None:
+        """Like `Consumer.run`, and awaits the handler. A cancellation interrupts the current record, which stays
+        uncommitted.
+        """
+        options = RunOptions(
+            handler, producer, dead_letter_topic, attempts, retry_backoff_ms, max_consecutive_failures, is_async=True
+        )
+        service = ServiceLoop(self._readable_core(), self._group("run"), self._take, options)
+        try:
+            with stopped_by_signals(service.stop):
+                await self._drive(service.steps())
+        finally:
+            await service.finish()
 
     async def _drive(self, steps: Steps) -> None:
         await drive(steps)

@@ -24,7 +24,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, Unpack
 
-from ..proto.errors import KafkaError
+from ..proto.errors import KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
 from ..transport.real_time import monotonic_s
 from ..transport.shielding import shielded
@@ -41,7 +41,11 @@ from .consume.subscription import Subscription
 from .consumer_record import K, V
 from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
+from .producer import Producer
 from .serialization.conversion import refuse_async
+from .service.loop import ServiceLoop
+from .service.options import RunOptions
+from .service.signals import stopped_by_signals
 from .structs import EARLIEST, LATEST, ConsumerRecord, GivenOffsets, OffsetAndMetadata, OffsetAndTimestamp, Partition
 
 logger = logging.getLogger(__name__)
@@ -106,6 +110,55 @@ class Consumer(ConsumerBase, Generic[V, K]):
         """
         return self._take(timeout_ms, max_records)
 
+    def run(
+        self,
+        handler: Callable[[ConsumerRecord[V, K]], object],
+        producer: Producer | None = None,
+        *,
+        dead_letter_topic: str | None = None,
+        attempts: int = 3,
+        retry_backoff_ms: int = 100,
+        max_consecutive_failures: int = 10,
+    ) -> None:
+        """Calls `handler` for each record and commits it, until SIGTERM, Ctrl-C or `wakeup` stops the service.
+
+        A record is committed when everything that the handler has sent is stored. An outage of the cluster or of the
+        schema registry only delays the work. The handler can be called more than once for a record.
+
+        Example:
+
+            from klamm.client import Consumer, Producer
+
+            orders = Consumer("orders", group_id="invoicing", auto_offset_reset="earliest")
+            invoices = Producer(transactional_id="invoicing-1")
+
+            def bill(record):
+                invoices.send("invoices", b"invoice for " + record.value)
+                orders.wakeup()  # a real service goes on until it gets a signal
+
+            with orders, invoices:
+                orders.run(bill, invoices, dead_letter_topic="orders.dead")
+
+        :param handler: does the work for one record, and raises an exception if that fails
+        :param producer: sends the handler's results and the dead letters; with a `transactional_id`, exactly once
+        :param dead_letter_topic: gets the records that cannot be read or handled; without it, their error is raised
+        :param attempts: how often the handler may fail for one record
+        :param retry_backoff_ms: the pause after the first failed attempt, which then doubles up to 30 seconds
+        :param max_consecutive_failures: if this many records in a row use up their attempts, the last error is raised
+        :raises ProducerFencedError: another producer has taken over the `transactional_id`
+        :raises KafkaConfigurationError: names the argument that is not valid
+        :raises IllegalStateError: the consumer has no group_id
+        """
+        options = RunOptions(
+            handler, producer, dead_letter_topic, attempts, retry_backoff_ms, max_consecutive_failures, is_async=False
+        )
+        service = ServiceLoop(self._readable_core(), self._group("run"), self._take, options)
+        try:
+            with stopped_by_signals(service.stop):
+                self._drive(service.steps())
+        finally:
+            self._thread.run(service.finish())
+
     def _take(self, timeout_ms: float, max_records: int | None, *, raw: bool = False) -> Polled:
         core = self._readable_core()
         records_max = self._records_max(max_records)
@@ -169,7 +222,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
                     response = step.function(*step.arguments)
                     if asyncio.iscoroutine(response):
                         response.close()
-                        raise KafkaError(
+                        raise KafkaConfigurationError(
                             f"{step.function!r} is a coroutine function; use an AsyncConsumer, or a plain function"
                         )
             except Exception as failure:  # noqa: BLE001  # whose step it is decides, and raises what it does not expect

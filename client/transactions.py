@@ -193,7 +193,7 @@ class Transactions:
                 if not manager.maybe_committed:
                     self._undo()
                 raise
-            if self._reads is not None and _is_rebalance(failure):
+            if self._reads is not None and is_rebalance(failure):
                 # The records belong to other members now, or the next poll returns them again.
                 logger.warning("transaction_repeated transactional_id=%s why=%s", manager.transactional_id, failure)
                 return False
@@ -255,7 +255,7 @@ class Transactions:
         try:
             await self.manager.send_offsets(commit_request(member, offsets))
         except TransactionAbortableError as error:
-            if reads is not None and _is_rebalance(error) and isinstance(error.__cause__, KafkaError):
+            if reads is not None and is_rebalance(error) and isinstance(error.__cause__, KafkaError):
                 reads.refused(member, error.__cause__.error_code)
             raise
         if reads is not None:
@@ -298,7 +298,8 @@ def _aborted(failure: BaseException) -> BaseException:
     return error
 
 
-def _is_rebalance(error: BaseException) -> bool:
+def is_rebalance(error: BaseException) -> bool:
+    """Returns True if a transaction has failed because its consumer no longer owns the partitions."""
     cause = error.__cause__
     return isinstance(cause, CommitFailedError) or (isinstance(cause, KafkaError) and cause.error_code in _NOT_A_MEMBER)
 

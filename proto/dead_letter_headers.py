@@ -3,6 +3,7 @@
 This module also names the group that records which dead letters were sent back.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
 PREFIX: Final = "__dlq.errors."
@@ -17,3 +18,31 @@ COPY_MISSING: Final = f"{PREFIX}copy.missing"
 
 PROGRESS_PREFIX: Final = "klamm-sent-back."
 """With the name of a queue, this is the consumer group and the transactional id that send dead letters back."""
+
+
+def letter_headers(
+    original: Iterable[tuple[str, bytes | None]],
+    *,
+    topic: str,
+    partition: int,
+    offset: int,
+    group_id: str,
+    delivery_count: int,
+    reason: str,
+    copy_missing: str = "",
+) -> list[tuple[str, bytes | None]]:
+    """Returns the headers of a dead letter: those of the original record, followed by the ones above."""
+    facts = {
+        TOPIC: topic,
+        PARTITION: partition,
+        OFFSET: offset,
+        GROUP: group_id,
+        DELIVERY_COUNT: delivery_count,
+        MESSAGE: reason,
+    }
+    if copy_missing:
+        facts[COPY_MISSING] = copy_missing
+    # The record may be a dead letter itself, or a producer may have forged such headers.
+    headers = [(name, value) for name, value in original if not name.startswith(PREFIX)]
+    headers.extend((name, str(fact).encode(errors="replace")) for name, fact in facts.items())
+    return headers

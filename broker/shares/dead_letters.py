@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ...proto import dead_letter_headers as names
+from ...proto.dead_letter_headers import letter_headers
 from ...proto.records_pb2 import Record
 
 
@@ -29,26 +29,17 @@ class DeadLetter(NamedTuple):
 
 def dead_letter(origin: Origin, offset: int, delivery_count: int, reason: str, copy: Record | str = "") -> DeadLetter:
     """`copy` is the record, or the reason why it cannot be copied, or empty if the group wants no copies."""
-    facts = {
-        names.TOPIC: origin.topic,
-        names.PARTITION: origin.partition,
-        names.OFFSET: offset,
-        names.GROUP: origin.group_id,
-        names.DELIVERY_COUNT: delivery_count,
-        names.MESSAGE: reason,
-    }
-    if copy and isinstance(copy, str):
-        facts[names.COPY_MISSING] = copy
-    headers: list[tuple[str, bytes | None]] = [
-        (name, str(fact).encode(errors="replace")) for name, fact in facts.items()
-    ]
-    if isinstance(copy, str):
-        return DeadLetter(offset, None, None, headers)
-    # The record may be a dead letter itself, or a producer may have forged such headers.
-    own = [
-        (header.key, header.value if header.HasField("value") else None)
-        for header in copy.headers
-        if not header.key.startswith(names.PREFIX)
-    ]
-    key, value = (copy.key if copy.HasField("key") else None), (copy.value if copy.HasField("value") else None)
-    return DeadLetter(offset, key, value, own + headers)
+    record = Record() if isinstance(copy, str) else copy
+    headers = letter_headers(
+        [(header.key, header.value if header.HasField("value") else None) for header in record.headers],
+        topic=origin.topic,
+        partition=origin.partition,
+        offset=offset,
+        group_id=origin.group_id,
+        delivery_count=delivery_count,
+        reason=reason,
+        copy_missing=copy if isinstance(copy, str) else "",
+    )
+    key = record.key if record.HasField("key") else None
+    value = record.value if record.HasField("value") else None
+    return DeadLetter(offset, key, value, headers)

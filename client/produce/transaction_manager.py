@@ -143,6 +143,11 @@ class TransactionManager:
         """True if the open transaction can only be aborted, so that sending the rest is useless."""
         return self._error is not None
 
+    @property
+    def failure(self) -> KafkaError | None:
+        """The reason why the open transaction can only be aborted, if there is one."""
+        return self._error
+
     def sends(self) -> tuple[int, int]:
         """A batch is about to be sent. Returns its producer id and epoch."""
         self._reached_brokers = True

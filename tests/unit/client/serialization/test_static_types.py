@@ -39,6 +39,8 @@ for record in orders:
     bill(record)
     repay(record)  # wrong
     print(record.value.price)  # wrong
+orders.run(bill, Producer(value_type=Line))
+orders.run(repay)  # wrong
 assert_type(orders.poll().popitem()[1][0].value, Order)
 assert_type(next(Consumer("t")).value, Any)
 assert_type(next(Consumer("t", value_type=Duration)).value, Duration)
@@ -57,6 +59,8 @@ async def main() -> None:
     async with AsyncConsumer("t", value_type=Order) as consumer:
         assert_type((await consumer.getone()).value, Order)
         assert_type((await consumer.getmany()).popitem()[1][0].value, Order)
+        await consumer.run(bill, AsyncProducer(value_type=Line))
+        await consumer.run(repay)  # wrong
         async for record in consumer:
             assert_type(record.value, Order)
     async for job in AsyncShareConsumer("t", value_type=Line):

@@ -1,0 +1,1 @@
+"""The implementation of `Consumer.run` and `AsyncConsumer.run`. Start reading in `loop.py`."""

@@ -1,0 +1,84 @@
+"""Decides whose fault an error is, and remembers which records have failed."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from ...proto import errors
+from ...proto.identifiers import TopicPartition
+from ..consume.group.offset_messages import Offsets
+from ..structs import ConsumerRecord
+
+TOO_LARGE: Final = (errors.MessageSizeTooLargeError, errors.RecordListTooLargeError)
+_REFUSED_CONTENT: Final = (*TOO_LARGE, errors.InvalidRecordError, errors.InvalidTimestampError)
+_WRONG_SETUP: Final = (errors.IllegalStateError, errors.KafkaConfigurationError, errors.SchemaRegistryError)
+_TEMPORARY: Final = (
+    errors.CommitFailedError,
+    errors.TransactionAbortableError,
+    errors.OutOfOrderSequenceNumberError,
+    errors.UnknownProducerIdError,
+)
+"""After these errors, the same request would fail again, but the work can be repeated from the last commit."""
+
+
+class Fault(Enum):
+    """What has caused an error."""
+
+    RECORD = auto()  # the error uses up one of the record's attempts
+    OUTAGE = auto()  # the work is repeated for as long as it takes
+    SETUP = auto()  # no record could succeed, for example because a right is missing, so the service ends
+
+
+def fault_of(error: BaseException) -> Fault:
+    """Returns what has caused an error. It looks inside errors in which a handler has wrapped those of a client."""
+    if isinstance(error, _REFUSED_CONTENT):
+        return Fault.RECORD
+    if isinstance(error, errors.KafkaError):
+        if error.retriable or isinstance(error, _TEMPORARY):
+            return Fault.OUTAGE
+        is_from_broker = isinstance(error, errors.ERROR_TABLE[error.error_code])
+        if is_from_broker or isinstance(error, _WRONG_SETUP):
+            return Fault.SETUP
+    causes = error.exceptions if isinstance(error, BaseExceptionGroup) else (error.__cause__,)
+    for cause in causes:
+        if cause is not None and cause is not error and (fault := fault_of(cause)) is not Fault.RECORD:
+            return fault
+    return Fault.RECORD
+
+
+@dataclass(slots=True)
+class Suspect:
+    """A record that was involved in a failure. It gets a commit of its own, so that the next failure repeats no other
+    record, and is known to be this one's.
+    """
+
+    attempts: int = 0  # those that have failed through the record's own fault
+    retry_at_ms: float = 0
+    final_error: Exception | None = None  # set when the record gets no further attempt
+    is_unreadable: bool = False
+    is_too_large_to_copy: bool = False
+    slow_calls: int = 0  # the calls that took so long that they could not be committed
+
+
+class Suspects:
+    """The suspects that are not committed yet. They are kept when their records are fetched again."""
+
+    def __init__(self) -> None:
+        self._by_address: dict[tuple[str, int, int], Suspect] = {}
+
+    def get(self, record: ConsumerRecord) -> Suspect | None:
+        """Returns the record's entry, if it has one."""
+        return self._by_address.get((record.topic, record.partition, record.offset))
+
+    def add(self, record: ConsumerRecord) -> Suspect:
+        """Returns the record's entry, and creates it if necessary."""
+        return self._by_address.setdefault((record.topic, record.partition, record.offset), Suspect())
+
+    def forget_before(self, offsets: Offsets) -> None:
+        """Removes the entries of the records before these committed offsets."""
+        for topic, partition, offset in list(self._by_address):
+            committed = offsets.get(TopicPartition(topic, partition))
+            if committed is not None and offset < committed.offset:
+                del self._by_address[topic, partition, offset]

@@ -1,0 +1,52 @@
+"""Lets SIGTERM and Ctrl-C stop the services that run in the main thread."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+_stops: Final[list[Callable[[], None]]] = []  # an event loop can run several services, and one signal ends them all
+_replaced_handlers: Final[dict[signal.Signals, Any]] = {}
+
+
+@contextmanager
+def stopped_by_signals(stop: Callable[[], None]) -> Iterator[None]:
+    """Calls `stop` at the first signal for which the program has no handler. A second one has its usual effect."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    _stops.append(stop)
+    try:
+        for number in (signal.SIGINT, signal.SIGTERM):
+            handler = signal.getsignal(number)
+            if _is_default(handler):
+                _replaced_handlers[number] = handler
+                signal.signal(number, _on_signal)
+        yield
+    finally:
+        _stops.remove(stop)
+        if not _stops:
+            _restore_handlers()
+
+
+def _is_default(handler: object) -> bool:
+    # `asyncio.run` replaces Python's handler for Ctrl-C with a partial of one of its runner's methods.
+    owner = getattr(getattr(handler, "func", None), "__self__", None)
+    return handler in (signal.SIG_DFL, signal.default_int_handler) or isinstance(owner, asyncio.Runner)
+
+
+def _on_signal(*_: object) -> None:
+    _restore_handlers()
+    for stop in _stops:
+        stop()
+
+
+def _restore_handlers() -> None:
+    for number, handler in list(_replaced_handlers.items()):
+        if signal.getsignal(number) is _on_signal:  # the program may have set its own in the meantime
+            signal.signal(number, handler)
+    _replaced_handlers.clear()
