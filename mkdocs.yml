@@ -74,6 +74,7 @@ nav:
       - Examples: repository/examples/README.md
   - How-to guides:
       - Use a cluster:
+          - use/service.md
           - use/command-line.md
           - use/profiles.md
           - use/typed-events.md

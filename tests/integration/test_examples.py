@@ -53,6 +53,15 @@ def test_a_first_client_reads_what_it_has_written(klamm: Kit, command: list[str]
     assert klamm.warnings() == []
 
 
+def test_a_service_bills_two_orders_and_gives_up_on_a_third(klamm: Kit) -> None:
+    for runs in (1, 2):
+        assert run(example("service.py"), tracebacks=1).count("billing gold") == 3
+        invoices = klamm.topic("service-invoices").wait_for(count=2 * runs)
+        letters = klamm.topic("service-orders.dead").wait_for(count=runs)
+        assert [invoice.json["cents"] for invoice in invoices] == [350, 120] * runs
+        assert [letter.json["item"] for letter in letters] == ["gold"] * runs
+
+
 def test_a_schema_evolves_and_a_field_without_a_default_is_refused(klamm: Kit) -> None:
     first, second, refused, *read = run(example("schemas.py"))
     assert first == "wrote {'item': 'lamp'} with version 1"

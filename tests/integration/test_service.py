@@ -1,0 +1,119 @@
+"""`run` with real processes, and the samples of docs/use/service.md.
+
+tests/simulator/tests/test_services.py tests the rules that both consumers share.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from harness.sample_project import run_pytest, write_files
+from harness.samples import run_shell, sample
+from klamm.client import AsyncProducer, Consumer, ConsumerRecord, IllegalStateError, KafkaConfigurationError, Producer
+from klamm.testing import Kit
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+def orders(klamm: Kit) -> Iterator[Consumer]:
+    klamm.topic("orders", partitions=1).seed(["0", "1", "2", "3"])
+    klamm.topic("invoices", partitions=1)
+    with Consumer("orders", group_id="billing", auto_offset_reset="earliest") as consumer:
+        yield consumer
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.parametrize("service", [sample("service-billing"), sample("service-asyncio")], ids=["blocking", "asyncio"])
+def test_the_guides_service_bills_an_order_that_was_sent_back(klamm: Kit, tmp_path: Path, service: str) -> None:
+    write_files(tmp_path, service, sample("service-models"))
+    billing = klamm.run("python -B billing.py billing-1", cwd=tmp_path)
+    assert '{"order":1,"cents":350}' in run_shell(sample("service-try"), tmp_path)
+    klamm.topic("orders.dead").wait_for(count=1)
+    assert billing.stop() == 0
+
+    write_files(tmp_path, sample("service-models", {"milk": "gold"}))
+    billing.start()
+    assert "KeyError: 'gold'" in run_shell(sample("service-dead-letters"), tmp_path)
+    klamm.group("billing").wait_caught_up()
+    assert sorted(invoice.json["order"] for invoice in klamm.topic("invoices").wait_for(count=2)) == [1, 2]
+    assert billing.pid is not None
+    os.kill(billing.pid, signal.SIGINT)
+    assert billing.wait() == 0
+    assert klamm.warnings() == []
+
+
+def test_the_guides_tests_pass_without_faults(tmp_path: Path) -> None:
+    write_files(tmp_path, sample("service-billing"), sample("service-models"), sample("service-test"))
+    assert "warnings about clients" not in run_pytest(tmp_path, "2 passed", "--klamm-explore-seconds=0")
+
+
+def test_a_signal_ends_it_after_the_current_record(klamm: Kit, orders: Consumer) -> None:
+    finished = []
+
+    def handle(record: ConsumerRecord) -> None:
+        if record.offset == 1:
+            signal.raise_signal(signal.SIGTERM)
+        finished.append(record.offset)
+
+    previous = signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    try:
+        orders.run(handle)
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+    assert finished == [0, 1]
+    assert klamm.group("billing").committed() == {("orders", 0): 2}
+    assert next(orders).offset == 2
+
+
+def test_an_exit_in_the_handler_commits_only_the_records_before_it(klamm: Kit, orders: Consumer) -> None:
+    with pytest.raises(SystemExit):
+        orders.run(lambda record: record.offset < 2 or sys.exit())
+    orders.close()
+    assert klamm.group("billing").committed() == {("orders", 0): 2}
+
+
+def test_the_commands_leave_out_a_letter_that_was_aborted(klamm: Kit, orders: Consumer, tmp_path: Path) -> None:
+    def handle(record: ConsumerRecord) -> None:
+        if record.offset == 0:
+            raise LookupError
+        orders.wakeup()
+
+    letters = klamm.topic("dead", partitions=1)
+    klamm.on("TxnOffsetCommit").error("ILLEGAL_GENERATION")
+    with Producer(transactional_id="billing-1") as producer:
+        orders.run(handle, producer, dead_letter_topic="dead", attempts=1)
+    assert len(letters.records(isolation_level="read_uncommitted")) == 2
+    assert len(json.loads(run_shell("klamm queues dead-letters billing --topic dead --json", tmp_path))) == 1
+    assert "--topic" in run_shell("klamm queues dead-letters billing", tmp_path, exit_code=1)
+
+
+def test_wrong_arguments_are_refused_before_anything_is_committed(klamm: Kit, orders: Consumer) -> None:
+    def generator(_: ConsumerRecord) -> Iterator[None]:
+        yield
+
+    with Producer() as producer, Producer(acks=0) as careless:
+        cases: list[dict[str, Any]] = [
+            {"handler": generator},
+            {"handler": asyncio.sleep},
+            {"handler": lambda _: asyncio.sleep(0), "producer": producer, "dead_letter_topic": "dead"},
+            {"producer": AsyncProducer()},
+            {"producer": careless},
+            {"dead_letter_topic": "dead"},
+            {"producer": producer, "dead_letter_topic": "orders"},
+            {"attempts": 0},
+        ]
+        for arguments in cases:
+            with pytest.raises(KafkaConfigurationError):
+                orders.run(**{"handler": print, **arguments})
+    with Consumer("orders") as without_group, pytest.raises(IllegalStateError, match="group_id"):
+        without_group.run(print)
+    assert klamm.group("billing").committed() == {}
