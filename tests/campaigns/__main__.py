@@ -28,6 +28,7 @@ from campaigns.damage.campaign import DAMAGE
 from campaigns.queues.campaign import QUEUES
 from campaigns.registry.campaign import REGISTRY
 from campaigns.runner import Campaign, run
+from campaigns.service.campaign import SERVICE
 from campaigns.soak.campaign import SOAK
 from campaigns.workload import Options, Report
 
@@ -35,6 +36,7 @@ CAMPAIGNS: Final[dict[str, Campaign[Any]]] = {
     "chaos": CHAOS,
     "registry": REGISTRY,
     "queues": QUEUES,
+    "service": SERVICE,
     "damage": DAMAGE,
     "bucket": BUCKET,
     "soak": SOAK,

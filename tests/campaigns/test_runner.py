@@ -39,8 +39,9 @@ def python(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.integration
 @pytest.mark.full
-def test_a_round_of_the_registry_campaign_passes_and_leaves_no_folder(tmp_path: Path) -> None:
-    done = python("-m", "campaigns", "registry", "--rounds=1", "--only=kill-leader", "--seed=1")
+@pytest.mark.parametrize(("campaign", "fault"), [("registry", "kill-leader"), ("service", "kill-broker-and-copy")])
+def test_a_round_of_a_campaign_passes_and_leaves_no_folder(tmp_path: Path, campaign: str, fault: str) -> None:
+    done = python("-m", "campaigns", campaign, "--rounds=1", f"--only={fault}", "--seed=1")
     assert done.returncode == 0, done.stdout + done.stderr
     assert not list(tmp_path.glob("klamm-campaign-*"))
 

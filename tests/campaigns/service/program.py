@@ -1,0 +1,77 @@
+"""One copy of the service. Its arguments are "blocking" or "asyncio", and the settings of its connection as JSON."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import sys
+import time
+from typing import Any, Final
+
+from klamm.client import AsyncConsumer, AsyncProducer, Consumer, ConsumerRecord, Producer
+from pydantic import BaseModel
+
+GROUP: Final = "billing"
+ORDERS: Final = "orders"
+INVOICES: Final = "invoices"
+DEAD_LETTERS: Final = "orders.dead"
+_CONSUMER: Final[dict[str, Any]] = {
+    "group_id": GROUP,
+    "auto_offset_reset": "earliest",
+    "isolation_level": "read_committed",
+    "session_timeout_ms": 6000,  # the group waits this long for a killed copy
+    "heartbeat_interval_ms": 500,
+}
+_SLOW_S: Final = 0.15
+_failed_once: Final[set[int]] = set()
+
+
+class Order(BaseModel):
+    id: int
+    kind: str
+
+
+class Invoice(BaseModel):
+    order: int
+
+
+def _misbehave(order: Order) -> None:
+    """Is called when the invoice has been sent, so that a failure must withdraw it."""
+    if order.kind == "slow":
+        time.sleep(_SLOW_S)
+    elif order.kind == "hopeless" or (order.kind == "flaky" and order.id not in _failed_once):
+        _failed_once.add(order.id)
+        raise ValueError(f"order {order.id} is {order.kind}")
+
+
+def _serve(connection: dict[str, Any]) -> None:
+    orders = Consumer(ORDERS, value_type=Order, **_CONSUMER, **connection)
+    invoices = Producer(value_type=Invoice, transactional_id="billing-blocking", **connection)
+
+    def bill(record: ConsumerRecord[Order]) -> None:
+        invoices.send(INVOICES, Invoice(order=record.value.id), key=record.key, partition=record.partition)
+        _misbehave(record.value)
+
+    with orders, invoices:
+        orders.run(bill, invoices, dead_letter_topic=DEAD_LETTERS, retry_backoff_ms=10)
+
+
+async def _serve_async(connection: dict[str, Any]) -> None:
+    orders = AsyncConsumer(ORDERS, value_type=Order, **_CONSUMER, **connection)
+    invoices = AsyncProducer(value_type=Invoice, transactional_id="billing-asyncio", **connection)
+
+    async def bill(record: ConsumerRecord[Order]) -> None:
+        await invoices.send(INVOICES, Invoice(order=record.value.id), key=record.key, partition=record.partition)
+        _misbehave(record.value)
+
+    async with orders, invoices:
+        await orders.run(bill, invoices, dead_letter_topic=DEAD_LETTERS, retry_backoff_ms=10)
+
+
+if __name__ == "__main__":
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    if sys.argv[1] == "asyncio":
+        asyncio.run(_serve_async(json.loads(sys.argv[2])))
+    else:
+        _serve(json.loads(sys.argv[2]))
