@@ -66,19 +66,24 @@ class Suspects:
     """The suspects that are not committed yet. They are kept when their records are fetched again."""
 
     def __init__(self) -> None:
-        self._by_address: dict[tuple[str, int, int], Suspect] = {}
+        self._by_identity: dict[tuple[str, int, int, int], Suspect] = {}
 
     def get(self, record: ConsumerRecord) -> Suspect | None:
         """Returns the record's entry, if it has one."""
-        return self._by_address.get((record.topic, record.partition, record.offset))
+        return self._by_identity.get(_identity(record))
 
     def add(self, record: ConsumerRecord) -> Suspect:
         """Returns the record's entry, and creates it if necessary."""
-        return self._by_address.setdefault((record.topic, record.partition, record.offset), Suspect())
+        return self._by_identity.setdefault(_identity(record), Suspect())
 
     def forget_before(self, offsets: Offsets) -> None:
         """Removes the entries of the records before these committed offsets."""
-        for topic, partition, offset in list(self._by_address):
+        for topic, partition, offset, timestamp in list(self._by_identity):
             committed = offsets.get(TopicPartition(topic, partition))
             if committed is not None and offset < committed.offset:
-                del self._by_address[topic, partition, offset]
+                del self._by_identity[topic, partition, offset, timestamp]
+
+
+def _identity(record: ConsumerRecord) -> tuple[str, int, int, int]:
+    # Another record can get the same offset, if the log is truncated or the topic is created again.
+    return record.topic, record.partition, record.offset, record.timestamp
