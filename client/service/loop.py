@@ -13,11 +13,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-from ...proto.errors import KafkaError, WakeupError
+from ...proto.errors import KafkaError, KafkaTimeoutError, WakeupError
 from ...proto.identifiers import TopicPartition
 from ..consume.consumer_core import ConsumerCore
 from ..consume.group.consumer_group import ConsumerGroup
@@ -37,7 +37,8 @@ _ROUND_MS: Final = 100
 _WAIT_MS: Final = 100
 """A service that waits checks this often whether it must stop."""
 _OUTAGE_PAUSE_MS_MAX: Final = 5000
-_FINISH_TIMEOUT_S: Final = 5
+_STOP_TIMEOUT_S: Final = 5
+"""How long a service that must stop waits for its last commit, and then for an abort. The cluster may be down."""
 
 
 class ServiceLoop:
@@ -70,7 +71,7 @@ class ServiceLoop:
     def steps(self) -> Steps:
         """Handles records until the service is stopped."""
         logger.info("service_started group=%s", self._group.member.group_id)
-        yield OnLoop(self._commits.take_over)
+        yield self._wait_for(self._commits.take_over)
         while not self._must_stop:
             try:
                 yield from self._handle_one_poll()
@@ -86,7 +87,7 @@ class ServiceLoop:
     async def finish(self) -> None:
         """Leaves the consumer at its last commit and the producer without a transaction, also after a cancellation."""
         try:
-            async with asyncio.timeout(_FINISH_TIMEOUT_S):
+            async with asyncio.timeout(_STOP_TIMEOUT_S):
                 try:
                     if self._backlog.handled and not self._is_transactional:
                         await self._end_round(commits=True)
@@ -119,13 +120,33 @@ class ServiceLoop:
             if not self._may_work:
                 return
 
+    def _wait_for(self, call: Callable[[], Awaitable[object]]) -> OnLoop:
+        """Returns a step that waits for the cluster, but not for long once the service must stop."""
+
+        async def expire_after_stop(scope: asyncio.Timeout) -> None:
+            while not self._must_stop:  # noqa: ASYNC110  # signal handlers and other threads only set flags
+                await asyncio.sleep(_WAIT_MS / 1000)
+            scope.reschedule(self._core.loop.time() + _STOP_TIMEOUT_S)
+
+        async def wait() -> object:
+            try:
+                async with asyncio.timeout(None) as scope:
+                    watcher = asyncio.create_task(expire_after_stop(scope))
+                    return await call()
+            except TimeoutError:
+                raise KafkaTimeoutError("the service must stop, and the cluster does not respond") from None
+            finally:
+                watcher.cancel()
+
+        return OnLoop(wait)
+
     def _show_life(self) -> None:
         self._group.member.last_poll_ms = self._clock.monotonic_ms()
 
     # --- polls and rounds -----------------------------------------------------------------------------------------
 
     def _handle_one_poll(self) -> Steps:
-        yield OnLoop(self._commits.prepare)
+        yield self._wait_for(self._commits.prepare)
         if self._must_stop:
             return
         polled = yield self._poll
@@ -136,7 +157,7 @@ class ServiceLoop:
         if self._is_joining or not self._may_work:
             return
         if self._core.config.auto_offset_reset == "latest":
-            yield OnLoop(self._commit_start_offsets)
+            yield self._wait_for(self._commit_start_offsets)
         if not polled and backlog.handled_offsets():
             yield from self._round()
         while backlog.has_next and self._may_work:
@@ -170,7 +191,8 @@ class ServiceLoop:
             failure = error
         failed = [] if failure is None else [self._backlog.waiting[0]]
         involved = self._backlog.handled + failed
-        send_failure = yield OnLoop(partial(self._end_round, commits=failure is None or not self._is_transactional))
+        commits = failure is None or not self._is_transactional
+        send_failure = yield self._wait_for(partial(self._end_round, commits=commits))
         if send_failure is not None:
             # Any record of the round may have caused it, and the handler's error may be only a consequence.
             self._attempts.failed(involved, send_failure)

@@ -18,9 +18,16 @@ import pytest
 from harness.sample_project import run_pytest, write_files
 from harness.samples import run_shell, sample
 from klamm.client import AsyncProducer, Consumer, ConsumerRecord, IllegalStateError, KafkaConfigurationError, Producer
+from klamm.proto.errors import TopicAuthorizationFailedError
+from klamm.schemas import Registry
 from klamm.testing import Kit
+from pydantic import BaseModel
 
 pytestmark = pytest.mark.integration
+
+
+class Order(BaseModel):
+    id: int
 
 
 @pytest.fixture
@@ -79,6 +86,53 @@ def test_an_exit_in_the_handler_commits_only_the_records_before_it(klamm: Kit, o
         orders.run(lambda record: record.offset < 2 or sys.exit())
     orders.close()
     assert klamm.group("billing").committed() == {("orders", 0): 2}
+
+
+@pytest.mark.parametrize("transactional_id", ["billing-1", None])
+def test_a_missing_right_ends_it_and_blames_no_record(
+    klamm: Kit, orders: Consumer, transactional_id: str | None
+) -> None:
+    letters = klamm.topic("dead")
+    klamm.on("Produce", topic="invoices").error("TOPIC_AUTHORIZATION_FAILED")
+    with Producer(transactional_id=transactional_id) as producer, pytest.raises(TopicAuthorizationFailedError):
+        orders.run(lambda order: producer.send("invoices", order.value), producer, dead_letter_topic="dead", attempts=1)
+    orders.close()
+    assert sum(klamm.group("billing").committed().values()) == 0
+    assert letters.records() == []
+
+
+@pytest.mark.full(keep=1)
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_a_commit_that_times_out_counts_once(klamm: Kit, is_committed: bool) -> None:
+    def bill(record: ConsumerRecord) -> None:
+        producer.send("invoices", record.value)
+        if record.offset == 1:
+            consumer.wakeup()
+
+    klamm.topic("orders", partitions=1).seed(["0", "1"])
+    invoices = klamm.topic("invoices", partitions=1)
+    klamm.on("EndTxn").delay(3, after_work=is_committed)
+    consumer = Consumer("orders", group_id="billing", auto_offset_reset="earliest", max_poll_records=1)
+    with consumer, Producer(transactional_id="billing-1", max_block_ms=2000) as producer:
+        consumer.run(bill, producer, attempts=1)
+    assert [invoice.text for invoice in invoices.wait_for(count=2)] == ["0", "1"]
+
+
+def test_an_outage_of_the_registry_uses_no_attempt(klamm: Kit, caplog: pytest.LogCaptureFixture) -> None:
+    def copy(record: ConsumerRecord[Order]) -> None:
+        producer.send("copies", record.value)
+        consumer.wakeup()
+
+    with Producer(value_type=Order, registry=Registry(klamm.registry_url)) as shop:
+        shop.send("orders", Order(id=1))
+    klamm.on("GetSchema", times=2).error(503)
+    klamm.on("RegisterSchema", times=2).error(503)
+    registry = Registry(klamm.registry_url)
+    consumer = Consumer("orders", group_id="billing", auto_offset_reset="earliest", value_type=Order, registry=registry)
+    with consumer, Producer(value_type=Order, registry=registry, transactional_id="billing-1") as producer:
+        consumer.run(copy, producer, attempts=1)
+    assert len(klamm.topic("copies").wait_for(count=1)) == 1
+    assert caplog.text.count("service_interrupted") >= 4
 
 
 def test_the_commands_leave_out_a_letter_that_was_aborted(klamm: Kit, orders: Consumer, tmp_path: Path) -> None:

@@ -420,3 +420,43 @@ def test_aborted_input_leaves_no_lag() -> None:
         assert shop.calls == []
 
     play(story)
+
+
+@in_both_modes
+def test_it_can_be_stopped_during_an_outage(transactional_id: str | None) -> None:
+    async def story(shop: Shop) -> None:
+        await shop.order(range(10))
+        patient = {"delivery_timeout_ms": 3_600_000, "max_block_ms": 3_600_000}
+        service = await shop.service(transactional_id, patient)
+        task = service.start(lambda _: asyncio.sleep(0.03))
+        await shop.world.until(lambda: 5 in shop.calls, "the service works")
+        shop.world.brokers[1].kill()
+        await asyncio.sleep(1)
+        service.consumer.wakeup()
+        await task
+        shop.world.brokers[1].start()
+        service.start()
+        await service.stop_at(10)
+        invoices = await shop.invoices()
+        assert (invoices if transactional_id else sorted(set(invoices))) == list(range(10))
+
+    play(story)
+
+
+def test_a_record_of_a_new_topic_does_not_inherit_the_attempts_of_an_old_one() -> None:
+    async def story(shop: Shop) -> None:
+        async def replace_topic(order: int) -> None:
+            if order == 0:
+                async with AsyncAdmin(**shop.settings) as admin:
+                    await admin.delete_topics(["orders"])
+                    await admin.create_topics([NewTopic("orders", 2, 1)])
+                await shop.order([1])
+                raise LookupError
+
+        await shop.order([0])
+        service = await shop.service("billing-1", {"max_block_ms": 1000})
+        service.start(replace_topic, attempts=1)
+        await service.stop_at(1)
+        assert await shop.invoices() == [1]
+
+    play(story)
