@@ -131,6 +131,7 @@ class QueueWorkload(Workload):
                         confluent.produce(f"{TOPIC}.delayed", job, headers={**due}, on_delivery=partial(note, job))
                         continue
                     sent.add_callback(lambda name, _: self.jobs.append(name), job)
+                    sent.add_errback(lambda _: None)  # under faults, only acknowledged jobs count
                 confluent.poll(0)
         confluent.flush(_WAIT_SECONDS_MAX)
 

@@ -207,6 +207,7 @@ class BucketWorld:
         key, padded = b"%d" % random.randrange(4), None if is_tombstone else value + bytes(random.choice((0, 90)))
         future = await producer.send(topic, padded, key, timestamp_ms=time_ms)
         future.add_callback(lambda _: is_tombstone or self.acked.append(value))
+        future.add_errback(lambda _: None)  # under faults, only acknowledged records count
 
     async def produce(self) -> None:
         async with AsyncProducer(**self.servers) as early:  # a replica that skips the history must still know it
