@@ -55,5 +55,3 @@ def refuse_async(conversion: RecordConversion | None, client: str) -> None:
         raise KafkaConfigurationError(
             f"an async serializer or deserializer needs an Async{client}; give a {client} one that is not async"
         )
-    if conversion is not None:
-        conversion.is_async = False  # this client looks up schemas in its caller's thread

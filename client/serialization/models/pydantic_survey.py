@@ -50,7 +50,7 @@ class Survey:
         config = schema.get("config", config)
         self.is_doubtful |= _is_doubtful(schema, config)
         if function := schema.get("serialization", {}).get("function"):
-            if getattr(function, "__name__", "").startswith("_serialize_secret"):
+            if _hides_secrets(function):
                 self.losses.append(f"{path} is a secret, which is written as stars; use str, or a field_serializer")
             return  # the function decides what is written
         match kind:
@@ -106,6 +106,12 @@ def _is_doubtful(schema: _Schema, config: _Schema) -> bool:
         or config.get("extra_fields_behavior") == "allow"
         or any(option.startswith(("ser_", "val_", "str_")) for option in config)
     )
+
+
+def _hides_secrets(serializer: object) -> bool:
+    """Recognizes pydantic's own serializers of secrets, whose names differ between its versions."""
+    is_pydantics = getattr(serializer, "__module__", "") == "pydantic.types"
+    return is_pydantics and "secret" in getattr(serializer, "__qualname__", "").lower()
 
 
 def _fields(schema: _Schema) -> Mapping[str, _Schema]:
