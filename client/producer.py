@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from datetime import datetime, timedelta
 from types import TracebackType
@@ -243,10 +244,19 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         self._transactions: Transactions | None = None
 
     async def start(self) -> None:
-        """Starts the producer on the running event loop. After `stop`, it starts again, also on another loop."""
+        """Starts the producer on the running event loop. After `stop`, it starts again, also on another loop.
+
+        With a `transactional_id`, it takes over from earlier producers, as `init_transactions` does. If that fails,
+        the first transaction tries again or raises the error.
+        """
         if self._core is None or self._core.ends or self._core.loop.is_closed():
             self._core = open_core(self, self._config)
             self._transactions = Transactions(self._core.transactions)
+            try:
+                await self._transactions.try_to_initialize()
+            except asyncio.CancelledError:
+                await self.close(0)  # `async with` would not close it
+                raise
 
     async def send(
         self,

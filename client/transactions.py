@@ -81,6 +81,17 @@ class Transactions:
         """Gets a producer id, which `begin` does, too."""
         await self.manager.initialize()
 
+    async def try_to_initialize(self) -> None:
+        """Gets a producer id if the producer has transactions. A failure is only logged, since `begin` tries again."""
+        if self._manager is None:
+            return
+        try:
+            await self._manager.initialize()
+        except KafkaError as error:
+            logger.warning(
+                "init_transactions_failed transactional_id=%s error=%s", self._manager.transactional_id, error
+            )
+
     async def begin(self, reads: TransactionalReads | None = None, block: object = None) -> None:
         """Begins a transaction, which will also commit the offsets of this consumer. `block` is the `with` block that
         will end it.

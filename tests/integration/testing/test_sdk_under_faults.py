@@ -216,8 +216,8 @@ async def test_a_a_refused_record_fails_alone(cell: Cell) -> None:
 )
 @in_event_loop
 async def test_d_f_transactions_end_as_the_program_says(cell: Cell) -> None:
-    producer = await cell.producer(transactional_id="billing-1")
     cell.aim()
+    producer = await cell.producer(transactional_id="billing-1")
     await producer.begin_transaction()
     assert await send(producer, "01") == {}
     await producer.send_offsets_to_transaction({ORDERS: 1}, "billing")

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from itertools import count
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from harness.fake_broker import FakeCluster, ProduceFault, stored_headers
@@ -51,6 +52,12 @@ class World:
         self.clients.append(producer)
         await producer.start()
         return producer
+
+    async def producer_without_id(self, **arguments: Any) -> AsyncProducer:
+        """Returns a producer whose request for an id was refused at its start."""
+        refusal = pb.InitProducerIdResponse(error_code=ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        with patch.object(self.transactions, "init", return_value=refusal):
+            return await self.producer(**arguments)
 
     async def consumer(self, topic: str = "invoices", **arguments: Any) -> AsyncConsumer:
         settings = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", "heartbeat_interval_ms": 30}
@@ -302,7 +309,6 @@ def test_a_block_that_lacks_a_right_says_so_because_repeating_it_would_not_help(
 def test_u4_a_time_out_is_no_fencing() -> None:
     async def body(world: World) -> None:
         producer = await world.producer(transaction_timeout_ms=1234)
-        assert not world.transactions.by_id
         with pytest.raises(TransactionAbortedError, match="transaction_timeout_ms=1234"):
             async with producer.transaction():
                 await send(producer, 1)
@@ -329,14 +335,14 @@ def test_a_block_that_still_sends_after_the_end_of_its_transaction_raises_a_docu
     waits_for_ack: bool, is_fenced: bool
 ) -> None:
     async def body(world: World) -> None:
-        producer, successor = await world.producer(transaction_timeout_ms=1234), await world.producer()
+        producer = await world.producer(transaction_timeout_ms=1234)
         error, words = (ProducerFencedError, "has taken over") if is_fenced else (TransactionAbortedError, "ms=1234")
         with pytest.raises(error, match=words) as raised:
             async with producer.transaction():
                 await send(producer, 1)
                 await producer.flush()
                 if is_fenced:
-                    await successor.init_transactions()
+                    await world.producer()
                 else:
                     world.transactions.time_out("t")
                 delivery = await producer.send("invoices", b"2")
@@ -352,10 +358,11 @@ def test_a_block_that_still_sends_after_the_end_of_its_transaction_raises_a_docu
 
 def test_t23_a_second_producer_with_the_id_takes_over_and_the_first_is_fenced() -> None:
     async def body(world: World) -> None:
-        first, second = await world.producer(), await world.producer()
+        first = await world.producer()
         await first.begin_transaction()
         await send(first, 1)
         await first.flush()
+        second = await world.producer()
         async with second.transaction():
             await send(second, 2)
         for stopped in (first.commit_transaction, first.abort_transaction, first.begin_transaction):
@@ -535,7 +542,7 @@ def test_the_next_transaction_can_begin_although_the_end_of_the_last_one_is_unkn
 
 def test_t38_a_first_contact_that_timed_out_can_be_repeated() -> None:
     async def body(world: World) -> None:
-        producer = await world.producer()
+        producer = await world.producer_without_id()
         with silent(world, producer, "init"), pytest.raises(KafkaTimeoutError, match="can be repeated"):
             await producer.init_transactions()
         await producer.init_transactions()
@@ -568,7 +575,9 @@ def test_close_aborts_an_open_transaction() -> None:
 @pytest.mark.parametrize("timeout", [0, 0.1])
 def test_t37_close_ends_in_every_state(waits_for: str, timeout: float) -> None:
     async def body(world: World) -> None:
-        producer = await world.producer(max_block_ms=HOUR_MS, delivery_timeout_ms=HOUR_MS, request_timeout_ms=HOUR_MS)
+        producer = await world.producer_without_id(
+            max_block_ms=HOUR_MS, delivery_timeout_ms=HOUR_MS, request_timeout_ms=HOUR_MS
+        )
         coordinator = world.cluster.brokers[world.transactions.coordinator_id]
         if waits_for == "begin":
             coordinator.pause()
@@ -835,5 +844,19 @@ def test_the_last_stable_offset_is_the_end_for_readers_of_committed_records() ->
         assert (await everything.end_offsets([OUTPUT]), everything.highwater(OUTPUT)) == ({OUTPUT: 4}, 4)
         await producer.commit_transaction()
         assert await values(consumer, 5) == [2, 3]
+
+    run(body)
+
+
+def test_the_producer_that_was_started_last_takes_over_the_transactional_id() -> None:
+    async def body(world: World) -> None:
+        old = await world.producer()
+        new = await world.producer()
+        async with new.transaction():
+            await new.send("invoices", b"1")
+        with pytest.raises(ProducerFencedError):
+            async with old.transaction():
+                await old.send("invoices", b"2")
+        assert world.committed() == [1]
 
     run(body)
