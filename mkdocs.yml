@@ -122,6 +122,7 @@ nav:
       - Commands and API:  # docs/site/hooks.py adds the generated pages below each of these
           - reference/commands.md
           - reference/sdk.md
+          - reference/sdk-differences.md
           - reference/tables.md
           - reference/test-kit.md
           - reference/registry-api.md

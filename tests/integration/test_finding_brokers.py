@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from docs.readme import page
 from harness.own_network import ran_in_own_network
-from harness.samples import run_python, run_shell
+from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
 from klamm.client import Consumer, Producer
 from klamm.testing import Kit
 
@@ -22,6 +22,11 @@ def test_the_sdk_finds_its_ports_from_those_for_kafka_clients(klamm: Kit) -> Non
     with Consumer("orders", bootstrap_servers=servers, client_id="shop", auto_offset_reset="earliest") as consumer:
         assert next(consumer).value == b"lamp"
     assert {request.client for request in klamm.requests()} == {"shop"}, "faults must not hit the search"
+
+
+def test_a_program_for_aiokafka_runs_with_a_changed_import(klamm: Kit, tmp_path: Path) -> None:
+    program = sample("changed-import", {KAFKA_SERVERS: klamm.bootstrap_servers})
+    assert run_python(program, tmp_path) == "b'hello'\n"
 
 
 @pytest.mark.full
