@@ -20,7 +20,7 @@ from simulator.tests import (
     test_transactions,
     test_whole_cluster,
 )
-from simulator.worlds import changing_quorum
+from simulator.worlds import changing_quorum, sdk_programs
 
 WORLDS: dict[str, Callable[[int], object]] = {
     "changing_quorum": changing_quorum.play,
@@ -35,6 +35,7 @@ WORLDS: dict[str, Callable[[int], object]] = {
     "one_partition": test_leader_changes.test_rules_2_3_and_4_hold_whoever_leads_and_whatever_was_deleted,
     "quorum": test_quorum.play,
     "replicas": test_replication.test_rules_1_to_9_and_12_13_17_hold_under_random_faults,
+    "sdk_programs": sdk_programs.play,
     "streams_group": test_streams_groups.test_k1_k2_k3_k4_k5_k6_and_k7_hold_under_random_faults,
     "shares": test_share_groups.test_s1_s2_s3_s4_s5_s6_s7_s8_and_s9_hold_whatever_is_lost_moved_or_damaged,
     "transactional_replicas": test_transactional_replicas.test_t3_t4_t9_t10_t12_t17_and_t18_hold_under_random_faults,
