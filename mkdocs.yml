@@ -75,6 +75,7 @@ nav:
   - How-to guides:
       - Use a cluster:
           - use/service.md
+          - use/consumers.md
           - use/command-line.md
           - use/profiles.md
           - use/typed-events.md

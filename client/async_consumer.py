@@ -104,7 +104,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     # `wait_for` and `gather` run the coroutine in another task.
 
     def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Read[Polled[V, K]]:
-        """Like `Consumer.poll`. Await the result."""
+        """Like `Consumer.poll`."""
         return self.getmany(timeout_ms=timeout_ms, max_records=max_records)
 
     def getmany(

@@ -24,7 +24,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, Unpack
 
-from ..proto.errors import KafkaConfigurationError, KafkaError
+from ..proto.errors import ConsumerStoppedError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import TopicPartition
 from ..transport.real_time import monotonic_s
 from ..transport.shielding import shielded
@@ -299,9 +299,12 @@ class Consumer(ConsumerBase, Generic[V, K]):
 
     def _peek(self) -> ConsumerRecord | None:
         """Waits for the next record of a loop. Returns None if the loop ends."""
-        if self._core.is_closing:
-            return None
-        core = self._readable_core()
+        try:
+            core = self._readable_core()
+        except ConsumerStoppedError:
+            if self._core.is_closing:
+                return None
+            raise  # the process was forked
         return self._read(core, partial(core.fetched.peek, self._caller), self._config.consumer_timeout_ms)
 
     def seek_to_beginning(self, *partitions: Partition) -> None:

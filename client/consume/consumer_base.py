@@ -49,6 +49,8 @@ class ConsumerBase:
 
     def _readable_core(self) -> ConsumerCore:
         core = self._of_core()
+        if core.is_closing:
+            raise ConsumerStoppedError(core.closed_reason)
         if self._subscription.is_empty:
             raise IllegalStateError(
                 "the consumer has nothing to read; call subscribe() or assign(), or pass topics to the constructor"

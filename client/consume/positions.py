@@ -82,6 +82,7 @@ class PartitionPosition:
         # Where reading continues after an aborted transaction: at the last committed offset, or where it began after an
         # assignment or a seek.
         self.checkpoint: Checkpoint | None = None
+        self.committed_offset = 0  # the last commit of this consumer since its last seek
         # True if the partition starts at the group's committed offset, which is not known yet
         self.awaits_committed = False
         # The offset in the transaction whose end it waits for, if known. Any other committed offset means that the
@@ -142,6 +143,7 @@ class PartitionPosition:
         checkpoint = None if offset is None else Checkpoint(offset, None)
         if in_transaction and self.checkpoint is not None and self.position != self.checkpoint.offset:
             checkpoint = self.checkpoint
+        self.committed_offset = 0
         self._move(offset, reset, checkpoint)
 
     def _move(self, offset: int | None, reset: int | None, checkpoint: Checkpoint | None) -> None:

@@ -88,7 +88,7 @@ class KlammDocstrings(griffe.Extension):
 def _list_of_repeated_methods(path: str, owner: griffe.Class) -> str:
     twin, text = str(blocking_twin(path)), ""
     for is_async, words in ((True, "Await these methods, which otherwise work"), (False, "These methods work")):
-        names = [name for name in repeated_methods(path) if ("async" in owner.all_members[name].labels) == is_async]
+        names = [name for name in repeated_methods(path) if _is_awaited(owner.all_members[name]) == is_async]
         if names:
             links = ", ".join(f"[`{name}`][{twin}.{name}]" for name in names)
             text += f"\n\n{words} as in [`{twin.rpartition('.')[2]}`][{twin}]: {links}."
@@ -159,3 +159,8 @@ def _row(field: griffe.Attribute, value: str | None = None) -> Any:
     description = field.docstring.value if field.docstring else comment
     kind = griffe.DocstringAttribute if value is None else griffe.DocstringParameter
     return kind(field.name, description=description, annotation=annotation, value=value)
+
+
+def _is_awaited(method: Any) -> bool:
+    """The reads of `AsyncConsumer` are plain methods that return a coroutine."""
+    return "async" in method.labels or str(getattr(method, "returns", "")).startswith("Read[")

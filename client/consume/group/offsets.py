@@ -125,9 +125,7 @@ class GroupOffsets:
         offsets = self.consumed(partitions)
         for position, in_progress in self._callers.in_progress().items():
             consumed = offsets.get(position.topic_partition)
-            # A commit or a seek by the program itself is not undone.
-            checkpoint = position.checkpoint
-            offset = in_progress if checkpoint is None else max(in_progress, checkpoint.offset)
+            offset = max(in_progress, position.committed_offset)  # a commit by the program itself is not undone
             if consumed is not None and not position.is_dropped and offset < consumed.offset:
                 offsets[position.topic_partition] = ConsumedOffset.at(position, offset, None)
         return offsets
@@ -139,6 +137,8 @@ class GroupOffsets:
                 position = self._positions.get(topic_partition)
                 if position is not None:
                     position.checkpoint = Checkpoint(entry.offset, entry.leader_epoch)
+                    if entry.offset <= (position.position or 0):  # or the program has gone back since
+                        position.committed_offset = entry.offset
 
     def begin(
         self,

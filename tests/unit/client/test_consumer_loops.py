@@ -7,10 +7,12 @@ import contextlib
 import gc
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pytest
 from harness.fake_broker import FakeCluster
+from harness.samples import run_python, sample
 from klamm.client import AsyncConsumer, Consumer, ConsumerRecord, TopicPartition, WakeupError
 from klamm.client.errors import ConsumerStoppedError
 from unit.client.test_consumer import fill
@@ -32,6 +34,13 @@ async def handle_all(consumer: AsyncConsumer, handled: list[int], *, stuck_at: i
             await asyncio.Event().wait()
         await asyncio.sleep(0.002)
         handled.append(record.offset)
+
+
+def test_the_loop_of_the_guide_prints_and_commits_all_records(cluster: FakeCluster, tmp_path: Path) -> None:
+    fill(cluster, 0, 2)
+    program = sample("consumer-loop", {"10_000": "3000"})
+    assert run_python(program, tmp_path, {"KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers}) == "b'0'\nb'1'\n"
+    assert cluster.groups.offsets["shipping", *P0][0] == 2
 
 
 def test_a_slow_loop_stays_in_its_group_and_commits_on_its_way(cluster: FakeCluster) -> None:
@@ -112,6 +121,33 @@ def test_no_task_commits_the_record_that_another_has_not_finished(is_cancelled: 
         assert max(commit[3] for commit in world.groups.commits) == 7
 
     run(body, partitions=1, records=30)
+
+
+def test_a_seek_does_not_finish_the_record_of_another_task() -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer("orders")
+        handled: list[int] = []
+        worker = asyncio.create_task(handle_all(consumer, handled, stuck_at=2))
+        await until(lambda: len(handled) == 2 and consumer._core.positions[P0].position == 3)
+        consumer.seek(P0, 4)  # as after a BadRecordError
+        await consumer.stop()
+        worker.cancel()
+        assert world.committed(P0) == 2
+
+    run(body, partitions=1)
+
+
+def test_a_read_that_begins_during_a_stop_is_refused() -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer("orders")
+        await consumer.getone()
+        stopping = asyncio.create_task(consumer.stop())
+        await asyncio.sleep(0)
+        with pytest.raises(ConsumerStoppedError):
+            await consumer.getmany()
+        await stopping
+
+    run(body)
 
 
 def test_a_task_that_stops_reading_is_reported_and_no_longer_holds_back_commits(
