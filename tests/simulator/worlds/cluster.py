@@ -52,6 +52,7 @@ from simulator.transcript import Transcript
 T = TypeVar("T")
 
 WALL_BEGIN_MS: Final = 1_700_000_000_000
+_CLOSE_ATTEMPTS: Final = 4  # a coroutine survives one attempt for each `async with` that waits at its end
 _PID: Final = 28_475
 GRPC_PORT: Final = 9092
 KAFKA_PORT: Final = 9192
@@ -395,8 +396,9 @@ def _bury(world: ClusterWorld) -> None:
         while tasks := [each for each in loop.tasks if not each.done() and each not in closed]:
             closed.update(tasks)  # closing one may start another
             for task in tasks:
-                with contextlib.suppress(BaseException):
-                    task.get_coro().close()
+                for _ in range(_CLOSE_ATTEMPTS):
+                    with contextlib.suppress(BaseException):
+                        task.get_coro().close()
         for core in list(lifetime._open):
             if core.loop is loop:  # a killed producer, which the SDK would report during the next run
                 lifetime._forget(core)

@@ -230,8 +230,7 @@ class ProgramWorld:
                 raise Breach(RULE, f"the programs are alive, but have committed {committed} of {self.end_offsets}")
             await asyncio.sleep(0.3)
         order_count = self.end_offsets[PARTITIONS[0]] + self.end_offsets[PARTITIONS[1]]
-        while len(self.read_without_group) < order_count and self.world.loop.now_s < deadline_s:
-            await asyncio.sleep(0.3)
+        await self.world.until(lambda: len(self.read_without_group) >= order_count, "all is read without a group")
 
     def _check_without_group(self) -> None:
         for partition in PARTITIONS[:2]:
