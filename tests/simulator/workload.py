@@ -210,8 +210,8 @@ class Workload:
             world.ledger.owns(group, name, frozenset(held), -1 if generation is None else generation)
 
         consumer_listener = _Ownership(tell, held)
-        await consumer.start()
         consumer.subscribe(topics, listener=consumer_listener)
+        await consumer.start()
         next_offsets: dict[Place, int] = {}
         while not self.stop.is_set():
             for place, offset in (await self._poll(consumer, name)).items():

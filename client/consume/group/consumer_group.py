@@ -58,9 +58,11 @@ class ConsumerGroup:
 
     def subscribe(self, subscription: Subscription) -> None:
         """Joins the group. If it has already joined and the subscription is new, the group rebalances."""
-        self.rebalance.listener = subscription.listener
+        has_new_listener = self.rebalance.set_listener(subscription.listener)
         self.member.last_poll_ms = self._clock.monotonic_ms()
-        self._loop.call_soon_threadsafe(self.member.subscribe, subscription.topics, subscription.pattern)
+        self._loop.call_soon_threadsafe(
+            self.member.subscribe, subscription.topics, subscription.pattern, has_new_listener
+        )
 
     def look(self) -> None:
         """Looks up the committed offsets of new partitions."""

@@ -144,9 +144,12 @@ class GroupMember:
 
     # --- for poll(), on the loop ----------------------------------------------------------------------------------
 
-    def subscribe(self, topics: frozenset[str], pattern: re.Pattern[str] | None) -> None:
-        """Subscribes to these topics, or to those that match the pattern."""
-        if self._topics.subscribe(topics, pattern):
+    def subscribe(self, topics: frozenset[str], pattern: re.Pattern[str] | None, rejoin: bool = False) -> None:
+        """Subscribes to these topics, or to those that match the pattern.
+
+        :param rejoin: rebalance even if the topics are the same
+        """
+        if self._topics.subscribe(topics, pattern) or rejoin:
             self._act(self._machine.rejoin("the subscription has changed"))
         self._act(self._machine.join(self._clock.monotonic_ms()))
 

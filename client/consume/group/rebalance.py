@@ -80,6 +80,14 @@ class Rebalance:
         # be cancelled.
         self._unannounced: set[TopicPartition] = set()
 
+    def set_listener(self, listener: ConsumerRebalanceListener | None) -> bool:
+        """Sets the listener. Returns True if it needs a rebalance to learn of the partitions that are assigned."""
+        is_new = listener is not None and listener is not self.listener
+        self.listener = listener
+        if is_new:
+            self._unannounced = set(self._assignment.positions)
+        return is_new and bool(self._unannounced)
+
     def poll(self) -> Steps:
         """Does what the group currently needs. :raises KafkaError: the membership has ended, or a listener failed
 

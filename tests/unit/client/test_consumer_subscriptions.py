@@ -142,6 +142,18 @@ def test_a_seek_that_cannot_apply_raises(group_id: str | None) -> None:
     run(body)
 
 
+@pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
+def test_a_listener_that_comes_after_the_start_learns_of_the_partitions(strategy: str) -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer("orders", partition_assignment_strategy=strategy)
+        await until(has(consumer, 1))
+        listener = Listener()
+        consumer.subscribe(["orders"], listener=listener)
+        await until(lambda: ("assigned", {P0}) in listener.calls, consumer)
+
+    run(body, partitions=1)
+
+
 def test_seeks_can_be_awaited() -> None:
     async def body(world: World) -> None:
         consumer = await world.consumer("orders")
