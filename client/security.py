@@ -76,13 +76,17 @@ class Security:
     sasl_oauth_token_provider: TokenProvider | str | None = None
 
     @property
+    def has_tls(self) -> bool:
+        return self.security_protocol.endswith("SSL")
+
+    @property
     def logs_in(self) -> bool:
         """True if brokers ask for user and password."""
         return self.security_protocol.startswith("SASL")
 
     def certificates(self) -> Certificates | None:
         """What TLS needs, or None without TLS. :raises KafkaConfigurationError: a file cannot be used"""
-        if not self.security_protocol.endswith("SSL"):
+        if not self.has_tls:
             return None
         from ..transport.real_time import wall_time
         from ..transport.tls.certificates import Certificates, TlsFiles

@@ -100,7 +100,9 @@ class GrpcLogins:
         from ..security.sasl.mechanisms import Mechanisms
         from ..security.sasl.plain import PasswordChecker
 
-        self._tokens = LoginTokens(self._image, has_provider=settings.oauth is not None, jaas_users=settings.users)
+        self._tokens = LoginTokens(
+            self._image, has_provider=settings.oauth is not None, jaas_users=settings.users, listener=self.listener
+        )
         self._secret = ClusterSecret(self._image, submit)
         self._mechanisms = Mechanisms(Credentials(self._image), PasswordChecker(), settings.oauth, settings.users)
 

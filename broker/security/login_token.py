@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from ...cluster.image import MetadataImage
 from ...cluster.security.scram_credential import ScramMechanism
+from ...proto.identifiers import GRPC_LISTENER
 from .sasl.exchange import LoginError
 
 _FORMAT: Final = 1
@@ -45,11 +46,15 @@ class LoginTokens:
         *,
         has_provider: bool = False,
         jaas_users: Mapping[str, str] | None = None,
+        listener: str = GRPC_LISTENER,
     ) -> None:
         """
         :param has_provider: whether users of an identity provider may log in
         :param jaas_users: the passwords of the users in the listener's settings, by their names
+        :param listener: the only one at which the tokens are valid, since another may trust other providers
         """
+        # GRPC adds no name, so that its tokens stay valid at brokers of earlier versions during an upgrade.
+        self._purpose = b"login token\0" if listener == GRPC_LISTENER else f"login token at {listener}\0".encode()
         self._jaas_users = jaas_users or {}
         self._image = image
         self._has_provider = has_provider
@@ -91,5 +96,5 @@ class LoginTokens:
         return keys + self._jaas_users.get(user, "").encode()
 
     def _signature(self, text: bytes, stored_keys: bytes) -> bytes:
-        key = hmac.digest(self._image().secret, b"login token\0" + stored_keys, _SIGNATURE)
+        key = hmac.digest(self._image().secret, self._purpose + stored_keys, _SIGNATURE)
         return hmac.digest(key, text, _SIGNATURE)

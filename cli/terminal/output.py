@@ -195,10 +195,12 @@ def _connect(bootstrap_servers: str | None) -> tuple[Admin, str | None]:
     try:
         return connect(bootstrap_servers), bootstrap_servers
     except NodeNotReadyError as error:
+        from ...client.config import admin_config
         from ...client.network.kafka_port import grpc_servers
 
+        has_tls = admin_config({"bootstrap_servers": bootstrap_servers}).has_tls
         # The SDK has done this already at a Kafka port that it has recognized. With TLS, or at Apache Kafka, it cannot.
-        found = None if bootstrap_servers is None else grpc_servers(bootstrap_servers)
+        found = None if bootstrap_servers is None else grpc_servers(bootstrap_servers, has_tls=has_tls)
         if found is None:
             raise NodeNotReadyError(_with_advice(str(error), bootstrap_servers)) from None
     say(f"klamm: {bootstrap_servers} is for Kafka clients; using the gRPC port instead: {found}", sys.stderr)

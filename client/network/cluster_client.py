@@ -212,7 +212,7 @@ class ClusterClient:
         asked = ", ".join(str(address) for address in self._candidates())
         message = f"no broker responds at {asked}: {errors[-1]}"
         if not self.cache.brokers:
-            message += _advice(message, has_tls=self._config.security_protocol.endswith("SSL"))
+            message += _advice(message, has_tls=self._config.has_tls)
         if not self.cache.brokers and all(isinstance(error, NotGrpcError) for error in errors):
             raise WrongPortError(message)
         for error in errors:
@@ -227,8 +227,9 @@ class ClusterClient:
             return False
         from .kafka_port import grpc_servers  # most clients never need Kafka's messages, which are slow to import
 
+        kafka_servers = ",".join(map(str, self._config.bootstrap_servers))
         try:
-            servers = await asyncio.to_thread(grpc_servers, ",".join(map(str, self._config.bootstrap_servers)))
+            servers = await asyncio.to_thread(grpc_servers, kafka_servers, has_tls=self._config.has_tls)
         except NodeNotReadyError as error:
             logger.debug("grpc_port_not_found error=%s", error)
             return False

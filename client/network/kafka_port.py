@@ -41,15 +41,17 @@ _NO_BROKER: Final = (OSError, ValueError, struct.error, EOFError, IndexError, Se
 """The errors to expect if the listener is not a Kafka broker, and so may send anything."""
 
 
-def grpc_servers(kafka_servers: str) -> str | None:
+def grpc_servers(kafka_servers: str, *, has_tls: bool = False) -> str | None:
     """Returns the gRPC addresses of the brokers at these Kafka addresses, or None if no Kafka listener is there.
 
+    :param has_tls: take only the ports from the responses. They are not protected, and a forged one could name a host
+        whose valid certificate an attacker owns
     :raises NodeNotReadyError: the broker there is not Klamm's, or does not tell its gRPC address
     """
     listeners = [address for address in parse_bootstrap_servers(kafka_servers) if _speaks_kafka(address)]
     if not listeners:
         return None
-    if found := [str(grpc) for kafka in listeners if (grpc := _grpc_address(kafka))]:
+    if found := [str(grpc) for kafka in listeners if (grpc := _grpc_address(kafka, keeps_host=has_tls))]:
         return ",".join(found)
     if _is_klamm(listeners[0]):
         raise NodeNotReadyError(
@@ -77,8 +79,9 @@ def _is_klamm(kafka: BrokerAddress) -> bool:
     return False
 
 
-def _grpc_address(kafka: BrokerAddress) -> BrokerAddress | None:
-    return next(iter(grpc_addresses(kafka)), None)
+def _grpc_address(kafka: BrokerAddress, *, keeps_host: bool) -> BrokerAddress | None:
+    address = next(iter(grpc_addresses(kafka)), None)
+    return BrokerAddress(kafka.host, address.port) if address is not None and keeps_host else address
 
 
 def grpc_addresses(kafka: BrokerAddress) -> list[BrokerAddress]:

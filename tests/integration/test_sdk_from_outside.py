@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import grpc
@@ -15,8 +16,13 @@ from harness.free_ports import free_range
 from harness.samples import run_shell
 from harness.waiting import wait_for
 from klamm.client import Admin, Consumer, Producer, SaslAuthenticationFailedError, TopicPartition
+from klamm.proto.broker_pb2 import LoginRequest, MetadataRequest
+from klamm.proto.broker_pb2_grpc import BrokerStub
+from klamm.transport.login_metadata import LoginMessage
 
 pytestmark = pytest.mark.integration
+
+ANN_MAY_LOG_IN = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="a-long-secret";'
 
 
 @contextmanager
@@ -93,3 +99,42 @@ def test_clients_outside_log_in_while_those_inside_need_not(tmp_path: Path) -> N
             wait_for(lambda: grpc.ChannelConnectivity.READY in states[:-1])
             channel.unsubscribe(states.append)
         assert [connection.port for connection in admin.list_connections().connections] == [before.port]
+
+
+def test_a_login_at_one_listener_does_not_open_the_other(tmp_path: Path) -> None:
+    controller, inside, outside = addresses(3)
+    with TemporaryDirectory() as sockets:  # the path of a socket must be short
+        settings = f"""
+            controller.quorum.voters=1@{controller}
+            listeners=CONTROLLER://{controller},GRPC://{inside},GRPC_EXTERNAL://{outside}
+            listener.security.protocol.map=GRPC:SASL_PLAINTEXT,GRPC_EXTERNAL:SASL_PLAINTEXT
+            node.socket.dir={sockets}
+            sasl.enabled.mechanisms=PLAIN
+            sasl.plain.without.tls.enable=true
+            listener.name.grpc.plain.sasl.jaas.config={ANN_MAY_LOG_IN}
+            listener.name.grpc_external.plain.sasl.jaas.config={ANN_MAY_LOG_IN}
+        """
+        with node(tmp_path, settings), grpc.insecure_channel(inside) as first, grpc.insecure_channel(outside) as second:
+            stubs = [BrokerStub(first), BrokerStub(second)]
+            password = LoginMessage("PLAIN", b"\0ann\0a-long-secret").metadata()
+            for issuer in stubs:
+                token = issuer.Login(LoginRequest(), metadata=password, timeout=20).token
+                bearer = [("authorization", f"Bearer {token}")]
+                for stub in stubs:
+                    status = stub.GetMetadata.future(MetadataRequest(), metadata=bearer, timeout=20).code()
+                    assert status is (grpc.StatusCode.OK if stub is issuer else grpc.StatusCode.UNAUTHENTICATED)
+
+
+def test_a_port_without_tls_cannot_send_a_command_with_tls_to_another_host(tmp_path: Path) -> None:
+    controller, inside, kafka = addresses(3)
+    settings = f"""
+        controller.quorum.voters=1@{controller}
+        listeners=CONTROLLER://{controller},GRPC://{inside},KAFKA://{kafka}
+        advertised.listeners=GRPC://127.0.0.2:1
+    """
+    (tmp_path / "client.properties").write_text("security.protocol=SSL\n")
+    command = f"KLAMM_CLIENT_CONFIG=client.properties klamm topics list --bootstrap-servers {kafka} 2>&1 || true"
+    with node(tmp_path, settings):
+        output = run_shell(command, tmp_path)
+    assert "127.0.0.2" not in output
+    assert "127.0.0.1:1" in output.split()

@@ -49,7 +49,7 @@ def test_a_grpc_client_is_told_which_port_it_needs(caplog: pytest.LogCaptureFixt
 @pytest.mark.parametrize("role", ["producer", "consumer", "subscriber", "member", "admin"])
 def test_klamms_client_gives_up_at_a_kafka_port_that_names_no_other(role: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """In place of trying until its timeout is over."""
-    monkeypatch.setattr(kafka_port, "_grpc_address", lambda _: None)
+    monkeypatch.setattr(kafka_port, "grpc_addresses", lambda _: [])
 
     async def test(served: Serving) -> None:
         servers = f"{HOST}:{served.port}"
@@ -89,7 +89,7 @@ def test_a_tls_client_is_told_in_the_way_that_it_explains_best(caplog: pytest.Lo
 
 def test_the_klamm_command_knows_the_port_even_if_the_broker_names_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
     """As where clients must log in."""
-    monkeypatch.setattr(kafka_port, "_grpc_address", lambda _: None)
+    monkeypatch.setattr(kafka_port, "grpc_addresses", lambda _: [])
 
     async def test(served: Serving) -> None:
         with pytest.raises(NodeNotReadyError, match="is Klamm's port for Kafka clients"):
