@@ -56,7 +56,8 @@ external:
   # Whether the SDK can connect too, at the same hosts and at ports that are higher by 100. Its listener, GRPC_EXTERNAL,
   # gets the same protocol, and a copy of the `settings` that begin with listener.name.external. By default it is on with
   # SASL_SSL and PLAINTEXT. With SSL, check first that it asks for certificates if EXTERNAL does. SASL_PLAINTEXT also
-  # needs sasl.plain.without.tls.enable.
+  # needs sasl.plain.without.tls.enable. If `extraEnv` configures EXTERNAL, it is off by default, because variables are
+  # not copied.
   grpc: null
 
 # A schema registry at RELEASE-registry:8081, for programs inside of Kubernetes.

@@ -62,6 +62,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- define "klamm.hasExternalGrpc" -}}
 {{- if .Values.external.type -}}
 {{- $isOn := has (include "klamm.externalProtocol" .) (list "SASL_SSL" "PLAINTEXT") -}}
+{{- range .Values.extraEnv -}}
+{{- if regexMatch "(?i)LISTENER_(NAME_EXTERNAL_|SECURITY_PROTOCOL_MAP)" .name }}{{ $isOn = false }}{{ end -}}
+{{- end -}}
 {{- if kindIs "bool" .Values.external.grpc }}{{ $isOn = .Values.external.grpc }}{{ end -}}
 {{- if $isOn }}true{{ end -}}
 {{- end -}}

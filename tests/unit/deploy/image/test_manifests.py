@@ -122,6 +122,12 @@ def test_the_sdk_outside_has_a_port_that_is_protected_like_that_for_kafka_client
     assert "9194" not in str(chart_manifests(nodes=4, external=EXTERNAL | {"grpc": False}))
 
 
+def test_the_sdk_gets_no_listener_that_lacks_a_protection_from_a_variable() -> None:
+    variables = [{"name": "KAFKA_LISTENER_NAME_EXTERNAL_SSL_CLIENT_AUTH", "value": "required"}]
+    assert "GRPC_EXTERNAL" not in str(chart_manifests(nodes=4, external=EXTERNAL, extraEnv=variables))
+    assert "GRPC_EXTERNAL" in str(chart_manifests(nodes=4, external=EXTERNAL | {"grpc": True}, extraEnv=variables))
+
+
 def test_values_replace_what_the_chart_would_do() -> None:
     manifests = chart_manifests(
         nodes=4,
