@@ -61,6 +61,7 @@ class ConsumerCore:
         self.closed_reason = "the consumer is closed"
         self.woken = False  # True after a call of wakeup()
         self.was_read = False
+        self.runs_service = False
         self.deserializer = config.deserializer
         self.callers = Callers()
         self.fetcher = Fetcher(config, self.cluster, self.positions, self.lock, on_data)

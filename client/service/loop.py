@@ -71,6 +71,7 @@ class ServiceLoop:
     def steps(self) -> Steps:
         """Handles records until the service is stopped."""
         logger.info("service_started group=%s", self._group.member.group_id)
+        self._core.runs_service = True
         yield self._wait_for(self._commits.take_over)
         while not self._must_stop:
             try:
@@ -98,6 +99,7 @@ class ServiceLoop:
             logger.warning("service_left_work_unfinished group=%s error=%r", self._group.member.group_id, error)
         finally:
             self._core.woken = False
+            self._core.runs_service = False
             self._group.offsets.auto_commits = self._had_auto_commits and not self._is_transactional
 
     def stop(self) -> None:

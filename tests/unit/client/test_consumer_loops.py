@@ -270,3 +270,24 @@ def test_a_consumer_that_nobody_holds_leaves_its_group(reads: int) -> None:
         assert (world.committed(P0) or 0) == max(0, reads - 1)
 
     run(body, partitions=1)
+
+
+@pytest.mark.parametrize("committer", ["handler", "listener"])
+def test_a_programs_own_commit_skips_no_record_that_a_service_has_polled(committer: str) -> None:
+    async def body(world: World) -> None:
+        consumer = await world.consumer()
+
+        class Committing(Listener):
+            def on_partitions_revoked(self, revoked: set[TopicPartition]) -> Any:
+                return consumer.commit() if revoked else None
+
+        async def handle(_record: ConsumerRecord) -> None:
+            if committer == "handler":
+                await consumer.commit()
+            await asyncio.create_task(consumer.stop())
+
+        consumer.subscribe(["orders"], listener=Committing() if committer == "listener" else None)
+        await consumer.run(handle)
+        assert (world.committed(P0) or 0) <= 1
+
+    run(body, partitions=1)
