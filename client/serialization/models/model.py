@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, NewType, Union, get_args, get_origin
 
@@ -17,8 +18,8 @@ class Model(ABC):
 
     encode: Callable[[Any], bytes]
     decode: Callable[[bytes], Any]
-    suspicious_texts: Collection[bytes] = ()
-    """A result of `encode` that contains one of these is read back in any case."""
+    suspicious_nulls: re.Pattern[bytes] | None = None
+    """A result of `encode` with a null that matches this is read back in any case."""
 
     def __init__(self, annotation: Any) -> None:
         self.classes = classes_of(annotation)
@@ -41,15 +42,15 @@ class Model(ABC):
         """Returns an `encode` that reads back its first result, and each later one that may have changed."""
         encode = self.encode
         may_change_values = self.may_change_values
-        suspicious_texts = self.suspicious_texts
+        suspicious_nulls = self.suspicious_nulls
         is_first = True
 
         def checked_encode(value: Any) -> bytes:
             nonlocal is_first
             data = encode(value)
             reads_back = is_first or may_change_values()
-            for text in suspicious_texts:
-                reads_back |= data.find(text) >= 0  # faster than `in`
+            if suspicious_nulls is not None and data.find(b"null") >= 0:  # faster than `in`, or the search alone
+                reads_back |= suspicious_nulls.search(data) is not None
             if reads_back:
                 check_unchanged(value, self.decode(data))
                 is_first = False

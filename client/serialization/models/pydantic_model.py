@@ -25,7 +25,7 @@ class PydanticModel(DataModel):
         self._type = without_none(annotation)
         self._survey = Survey(self._adapter.core_schema, self.name)
         self._serializer = self._adapter.serializer
-        self.suspicious_texts = tuple(self._survey.infinity_markers)
+        self.suspicious_nulls = self._survey.suspicious_nulls()
         self.encode = self._to_json
         self.decode = self.from_json = self._adapter.validator.validate_json
 

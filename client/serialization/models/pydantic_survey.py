@@ -7,6 +7,7 @@ new feature of pydantic can cost time, but cannot hide a change.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from itertools import combinations
 from typing import Any, Final
@@ -21,6 +22,7 @@ _EXACT_KINDS: Final = {
 _DOUBTFUL_OPTIONS: Final = (
     *("serialization", "serialization_exclude", "serialization_exclude_if"),
     *("post_init", "custom_init", "on_error", "generic_origin"),
+    *("to_lower", "to_upper", "strip_whitespace"),
 )
 _INNER_SCHEMAS: Final = ("schema", "items_schema", "keys_schema", "values_schema", "lax_schema", "json_schema")
 
@@ -38,11 +40,18 @@ class Survey:
         """Describes each field that is written under another name than the JSON Schema has."""
         self.is_doubtful = False
         self.classes: list[type] = []
-        self.infinity_markers: set[bytes] = set()
-        """Infinity and NaN are written as null. JSON that contains none of these had neither."""
+        self._before_suspicious_null = {"[", ","}  # an item of a list has no name to tell it by
         self._definitions = {definition["ref"]: definition for definition in schema.get("definitions", ())}
         self._visited: set[str] = set()
         self._visit(schema, name, {})
+
+    def suspicious_nulls(self) -> re.Pattern[bytes]:
+        """Returns a pattern for each null that may stand for infinity or NaN, or for a None that the type forbids.
+
+        pydantic writes such a None without a warning, and validates neither defaults nor assignments.
+        """
+        places = "|".join(f"(?<={re.escape(text)}null)" for text in sorted(self._before_suspicious_null))
+        return re.compile(f"null(?:{places})".encode())
 
     def _visit(self, schema: _Schema, path: str, config: _Schema, json_key: str = "") -> None:
         """`json_key` is the text that comes directly before this value, if that is known."""
@@ -55,7 +64,11 @@ class Survey:
             return  # the function decides what is written
         match kind:
             case "float":
-                self.infinity_markers.add(f"{json_key}null".encode())
+                self._before_suspicious_null.add(json_key)
+            case "model-field" if _without_default(schema["schema"])["type"] != "nullable":
+                self._before_suspicious_null.add(json_key)
+            case "dict":
+                self._before_suspicious_null.add(":")
             case "model":
                 self.classes.append(schema["cls"])
             case "definition-ref" if schema["schema_ref"] not in self._visited:
@@ -123,9 +136,13 @@ def _fields(schema: _Schema) -> Mapping[str, _Schema]:
 def _field_types(model: _Schema) -> dict[str, _Schema]:
     types = {}
     for name, field in _fields(model["schema"]).items():
-        schema = field["schema"]
-        types[field.get("serialization_alias", name)] = schema["schema"] if schema["type"] == "default" else schema
+        types[field.get("serialization_alias", name)] = _without_default(field["schema"])
     return types
+
+
+def _without_default(schema: _Schema) -> _Schema:
+    inner: _Schema = schema["schema"] if schema["type"] == "default" else schema
+    return inner
 
 
 def _inner_schemas(schema: _Schema) -> list[_Schema]:

@@ -229,6 +229,25 @@ def test_a_value_that_would_change_is_refused_even_after_good_ones(event: Any, h
         serializer.serialize("orders", None, event(field=changed), None)
 
 
+@pytest.mark.parametrize(
+    ("annotation", "harmless", "unvalidated"),
+    [
+        (int, 1, None),
+        (Refund, Refund(cents=1), None),
+        (list[str], ["tea"], [None]),
+        (list[str] | None, None, ["tea", None]),
+        (dict[str, int], {}, {"tea": None}),
+        (Annotated[str, pydantic.StringConstraints(to_lower=True)], "tea", "Tea"),
+    ],
+)
+def test_a_default_that_pydantic_has_not_validated_is_refused(annotation: Any, harmless: Any, unvalidated: Any) -> None:
+    event = create_model("Event", field=(annotation, unvalidated))
+    serializer = producer_config({"value_type": event}).serializer
+    serializer.serialize("orders", None, event(field=harmless), None)
+    with pytest.raises(IllegalArgumentError, match="field"):
+        serializer.serialize("orders", None, event(), None)
+
+
 @each_library
 def test_a_time_in_the_repeated_hour_of_autumn_is_not_taken_for_a_change(make_type: Any) -> None:
     moment = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Vienna"))
