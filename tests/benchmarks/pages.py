@@ -120,7 +120,7 @@ def publish(results: Results) -> None:
 def write_performance(page: Path, new: Results) -> None:
     """Writes the tables, the chart and the samples. Rows that are not in `new` keep their published results.
 
-    :raises IncompleteError: the rows have not all been measured on one machine and one build. Nothing is written.
+    :raises IncompleteError: the rows have not all been measured on one machine with one kind of build. Nothing is written.
     """
     known = {**load(page.with_suffix(".json")), **new}
     results = {key: known[key] for key in SETS["page"] if key in known}
@@ -129,7 +129,7 @@ def write_performance(page: Path, new: Results) -> None:
         key
         for key in SETS["page"]
         if key not in results
-        or results[key].environment != latest
+        or _setup(results[key].environment) != _setup(latest)
         or not all(line.advantage(results[key]) for line in (*LINES, *TOOL_LINES) if line.key == key)
     ]
     if missing:
@@ -153,13 +153,23 @@ def write_performance(page: Path, new: Results) -> None:
     save(page.with_suffix(".json"), results)
 
 
+def _setup(environment: Mapping[str, str]) -> dict[str, str]:
+    """Returns what all rows of a page must share. A row that was measured with another commit says so instead."""
+    return {name: value for name, value in environment.items() if name != "Klamm"}
+
+
 def _comparison(lines: Sequence[Line], results: Results, usual_rounds: int) -> Iterator[Sequence[str]]:
     for line in lines:
         result = results[line.key]
         unit, *samples = line.measured(result)
         advantage = line.advantage(result) or 1.0
+        notes = []
+        if result.rounds != usual_rounds:
+            notes.append(_rounds(result.rounds))
+        if result.environment != results[LINES[0].key].environment:
+            notes.append("another version")
         yield (
-            line.name if result.rounds == usual_rounds else f"{line.name} ({_rounds(result.rounds)})",
+            f"{line.name} ({', '.join(notes)})" if notes else line.name,
             unit,
             *map(spread, samples),
             f"**{advantage:.2f}**" if advantage < 1 else number(advantage),
