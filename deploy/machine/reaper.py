@@ -42,6 +42,7 @@ HAS_PROC = os.path.isdir("/proc/self")
 PYTHON = (sys.executable, "-I", "-S") if HAS_PROC else (sys.executable, "-P")
 """The start of the reaper's command line. With -S it would not find psutil."""
 _POLL_SECONDS = 0.2
+_THREAD_COUNT_FIELD = 17
 
 
 def process_start_time(pid: int) -> str | None:
@@ -54,7 +55,8 @@ def process_start_time(pid: int) -> str | None:
         # The hash is of the pid and the start time. Unlike create_time(), it stays the same when the clock is set.
         return _ask_psutil(pid, lambda process: None if process.status() == "zombie" else str(hash(process)))
     fields = _stat_fields(pid)
-    if fields is None or fields[0] in ("Z", "X"):
+    # The state is that of the main thread. A killed process keeps its ports until its last thread has ended.
+    if fields is None or (fields[0] in ("Z", "X") and int(fields[_THREAD_COUNT_FIELD]) <= 1):
         return None
     return f"{_boot_id()}/{fields[19]}"
 

@@ -148,3 +148,14 @@ def test_a_zombie_counts_as_gone() -> None:
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
     assert reaper.process_start_time(child.pid) is None
     child.wait()
+
+
+@pytest.mark.skipif(not reaper.HAS_PROC, reason="only Linux shows such a process as a zombie")
+def test_a_process_is_not_gone_while_one_of_its_threads_can_hold_a_port() -> None:
+    program = "import ctypes, threading; threading.Thread(target=input).start(); ctypes.CDLL(None).pthread_exit(0)"
+    with subprocess.Popen([sys.executable, "-I", "-S", "-c", program], stdin=subprocess.PIPE) as child:
+        try:
+            wait_for(lambda: "zombie" in Path(f"/proc/{child.pid}/status").read_text())
+            assert reaper.process_start_time(child.pid) is not None
+        finally:
+            child.kill()
