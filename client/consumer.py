@@ -389,8 +389,9 @@ class Consumer(ConsumerBase, Generic[V, K]):
 
         A poll or a loop that waits in another thread ends quietly.
 
-        The commit leaves out the records of the last read if the program may not have finished them: when an exception
-        is being handled, as in `finally` or at the end of `with`, and when another thread has read them.
+        The commit leaves out the records of the last read if another thread has read them, or if an exception is on its
+        way through `finally` or `with`. After an `except` that has swallowed it, they count as finished. So catch
+        KeyboardInterrupt outside of the block that closes the consumer.
 
         A static member (with `group_instance_id`) does not leave its group. If it returns within `session_timeout_ms`,
         it gets the same partitions. `timeout_ms` limits the time for committing and leaving.

@@ -120,7 +120,7 @@ def publish(results: Results) -> None:
 def write_performance(page: Path, new: Results) -> None:
     """Writes the tables, the chart and the samples. Rows that are not in `new` keep their published results.
 
-    :raises IncompleteError: the rows have not all been measured on one machine with one kind of build. Nothing is written.
+    :raises IncompleteError: the rows have not all been measured on one machine in the same way. Nothing is written.
     """
     known = {**load(page.with_suffix(".json")), **new}
     results = {key: known[key] for key in SETS["page"] if key in known}
