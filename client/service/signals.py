@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -11,6 +12,7 @@ from typing import Any, Final
 
 _stops: Final[list[Callable[[], None]]] = []  # an event loop can run several services, and one signal ends them all
 _replaced_handlers: Final[dict[signal.Signals, Any]] = {}
+_masks_before_fork: Final[dict[int, set[int | signal.Signals]]] = {}  # by the id of the thread that forks
 
 
 @contextmanager
@@ -28,7 +30,8 @@ def stopped_by_signals(stop: Callable[[], None]) -> Iterator[None]:
                 signal.signal(number, _on_signal)
         yield
     finally:
-        _stops.remove(stop)
+        if stop in _stops:  # a forked child has forgotten it
+            _stops.remove(stop)
         if not _stops:
             _restore_handlers()
 
@@ -50,3 +53,26 @@ def _restore_handlers() -> None:
         if signal.getsignal(number) is _on_signal:  # the program may have set its own in the meantime
             signal.signal(number, handler)
     _replaced_handlers.clear()
+
+
+def _block_signals() -> None:
+    """Holds signals back during a fork. Python would drop one that reaches the child before its handler is restored."""
+    if _replaced_handlers:
+        _masks_before_fork[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, list(_replaced_handlers))
+
+
+def _unblock_signals() -> None:
+    mask = _masks_before_fork.pop(threading.get_ident(), None)
+    if mask is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _after_fork_in_child() -> None:
+    """Gives signals their usual effect again, because the services run only in the parent."""
+    _stops.clear()
+    _restore_handlers()
+    _unblock_signals()
+
+
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(before=_block_signals, after_in_parent=_unblock_signals, after_in_child=_after_fork_in_child)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import subprocess
+import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -52,3 +54,23 @@ def test_another_thread_sets_no_handler() -> None:
 
     with ThreadPoolExecutor() as pool:
         assert pool.submit(handler_during_service).result() is signal.default_int_handler
+
+
+FORKING_SERVICE = """
+import multiprocessing, signal, time
+from klamm.client.service.signals import stopped_by_signals
+
+with stopped_by_signals(lambda: print("stopped")):
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(20,))
+    child.start()
+    child.terminate()
+    child.join()
+    print(child.exitcode)
+    signal.raise_signal(signal.SIGTERM)
+"""
+
+
+@pytest.mark.slow
+def test_sigterm_ends_a_forked_child_and_still_stops_the_parent() -> None:
+    output = subprocess.check_output([sys.executable, "-c", FORKING_SERVICE], text=True)
+    assert output.split() == [str(-signal.SIGTERM), "stopped"]
