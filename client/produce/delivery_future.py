@@ -159,8 +159,8 @@ class BaseDeliveryFuture:
         batch, _ = self._place()
         if not batch.done:
             batch.add_listener(partial(self._on_failure, errback, args, kwargs))
-        elif batch.error is not None:
-            _guarded(errback, *args, self._seen_error(), **kwargs)
+        elif batch.error is not None and _guarded(errback, *args, batch.error, **kwargs):
+            self._seen_error()  # an errback that raises has not dealt with the failure
 
     def _on_done(self, listener: Callable[[], None]) -> None:
         batch, _ = self._place()
@@ -327,14 +327,19 @@ def observe(future: BaseDeliveryFuture, observer: Callable[[RecordMetadata | Kaf
     future._on_done(report)
 
 
-def _guarded(callback: Callable[..., Any], *args: Any, **kwargs: Any) -> None:
-    """Calls a user's callback. Its exceptions are logged, as in kafka-python, so that they cannot stop the producer."""
+def _guarded(callback: Callable[..., Any], *args: Any, **kwargs: Any) -> bool:
+    """Calls a user's callback, and returns False if it raises an exception.
+
+    The exception is logged, as in kafka-python, so that it cannot stop the producer.
+    """
     try:
         callback(*args, **kwargs)
     except BaseException as error:  # a user's callback can raise anything
         logger.exception("producer_callback_failed callback=%r", callback)
         if isinstance(error, (SystemExit, KeyboardInterrupt)) and not on_loop_thread():
             _end_program(error)
+        return False
+    return True
 
 
 def _end_program(error: SystemExit | KeyboardInterrupt) -> None:

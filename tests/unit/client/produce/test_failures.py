@@ -95,6 +95,12 @@ def test_a_look_counts_only_for_its_record_and_only_after_the_failure(cluster: F
         assert second.failed() and second.failed()
 
 
+def test_an_errback_that_raises_is_not_a_look(cluster: FakeCluster) -> None:
+    refuse_all(cluster)
+    with pytest.raises(InvalidRecordError), Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+        producer.send("orders", b"x").add_errback(lambda _: 1 / 0)
+
+
 def test_a_span_is_not_a_look(cluster: FakeCluster) -> None:
     refuse_all(cluster)
     with pytest.raises(InvalidRecordError), tracing.Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
