@@ -63,11 +63,19 @@ class RecordDeserializer(RecordConversion):
 
 
 def _raise_for(error: Exception, record: ConsumerRecord, part: Part) -> NoReturn:
-    if isinstance(error, RetriableError | SchemaRegistryError | KafkaConfigurationError):
+    if isinstance(error, RetriableError):
         raise error
-    raise confluent.registry_failure(error) or _bad_record(record, part, f"{type(error).__name__}: {error}") from error
+    failure = confluent.registry_failure(error)
+    # Another record may name another schema and be readable, so these errors also say where the consumer is stuck.
+    for kind in (SchemaRegistryError, KafkaConfigurationError):
+        if isinstance(failure or error, kind):
+            raise kind(_cannot_read(record, part, str(failure or error))) from error
+    raise failure or _bad_record(record, part, f"{type(error).__name__}: {error}") from error
 
 
 def _bad_record(record: ConsumerRecord, part: Part, reason: str) -> BadRecordError:
-    place = f"offset {record.offset} of {record.topic}-{record.partition}"
-    return BadRecordError(f"the {part} at {place} cannot be read: {reason}", record)
+    return BadRecordError(_cannot_read(record, part, reason), record)
+
+
+def _cannot_read(record: ConsumerRecord, part: Part, reason: str) -> str:
+    return f"the {part} at offset {record.offset} of {record.topic}-{record.partition} cannot be read: {reason}"

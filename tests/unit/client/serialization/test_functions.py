@@ -114,3 +114,14 @@ def test_a_failure_of_confluents_client_is_no_bad_record(status: int | None, bod
         pytest.raises(expected),
     ):
         read(raw_record(b"\0\0\0\0\1\6tea"), value_deserializer=AvroDeserializer(client))
+
+
+@both_ways
+def test_a_refusal_of_the_registry_names_the_record(read: Read) -> None:
+    def refuse(_: bytes) -> None:
+        raise SchemaRegistryError("forbidden")
+
+    record = raw_record(b"1")
+    place = f"offset {record.offset} of {record.topic}-{record.partition}"
+    with pytest.raises(SchemaRegistryError, match=f"{place}.*forbidden"):
+        read(record, value_deserializer=refuse)
