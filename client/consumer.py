@@ -147,7 +147,7 @@ class Consumer(ConsumerBase, Generic[V, K]):
         :param max_consecutive_failures: if this many records in a row use up their attempts, the last error is raised
         :raises ProducerFencedError: another producer has taken over the `transactional_id`
         :raises KafkaConfigurationError: names the argument that is not valid
-        :raises IllegalStateError: the consumer has no group_id
+        :raises IllegalStateError: the consumer has no group_id, or another `run` is using it or the producer
         """
         options = RunOptions(
             handler, producer, dead_letter_topic, attempts, retry_backoff_ms, max_consecutive_failures, is_async=False

@@ -104,6 +104,7 @@ class ProducerCore:
             loop=self.loop,
         )
         self.failures = Failures()
+        self.runs_service = False
         self.transactions = (
             None
             if config.transactional_id is None

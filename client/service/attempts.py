@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 from collections.abc import Generator, Sequence
 from typing import Any, Final
@@ -122,7 +123,10 @@ class Attempts:
     def _call_handler(self, record: ConsumerRecord) -> Generator[InUserCode, Any, None]:
         began_ms = self._clock.monotonic_ms()
         try:
-            yield InUserCode(self._options.handler, (record,))
+            result = yield InUserCode(self._options.handler, (record,))
+            # After `return producer.send(...)` in an async handler, nothing is sent until that is awaited too.
+            while inspect.iscoroutine(result):
+                result = yield InUserCode(lambda coroutine: coroutine, (result,))
         except KafkaError as error:
             if not error.retriable:  # the handler may have found that its transaction has timed out
                 self._note_if_slow(record, began_ms)

@@ -12,7 +12,12 @@ from ..consume.group.offset_messages import Offsets
 from ..structs import ConsumerRecord
 
 TOO_LARGE: Final = (errors.MessageSizeTooLargeError, errors.RecordListTooLargeError)
-_REFUSED_CONTENT: Final = (*TOO_LARGE, errors.InvalidRecordError, errors.InvalidTimestampError)
+_REFUSED_CONTENT: Final = (
+    *TOO_LARGE,
+    errors.InvalidRecordError,
+    errors.InvalidTimestampError,
+    errors.InvalidTopicError,
+)
 _WRONG_SETUP: Final = (errors.IllegalStateError, errors.KafkaConfigurationError, errors.SchemaRegistryError)
 _TEMPORARY: Final = (
     errors.CommitFailedError,

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
@@ -40,6 +41,8 @@ _OUTAGE_PAUSE_MS_MAX: Final = 5000
 _STOP_TIMEOUT_S: Final = 5
 """How long a service that must stop waits for its last commit, and then for an abort. The cluster may be down."""
 
+_claim_lock: Final = threading.Lock()  # two threads must not both find that a client is free
+
 
 class ServiceLoop:
     """One call of `run`. The consumer drives `steps`, and then `finish`, however the steps have ended."""
@@ -49,13 +52,15 @@ class ServiceLoop:
     ) -> None:
         """`take` is the consumer's method that can poll raw records."""
         assert core.reads is not None
-        options.check(core)
         self._core = core
+        with _claim_lock:
+            options.check(core)
+            producer = self._producer = options.producer_core()
+            self._mark_clients(runs_service=True)
         self._group = group
         self._clock = core.cluster.clock
         self._poll = InUserCode(partial(take, _WAIT_MS, None, raw=True), ())
         self._commits: PlainCommits | TransactionalCommits
-        producer = options.producer_core()
         if producer is None or producer.transactions is None:
             self._commits = PlainCommits(group, core.reads, producer)
         else:
@@ -71,7 +76,6 @@ class ServiceLoop:
     def steps(self) -> Steps:
         """Handles records until the service is stopped."""
         logger.info("service_started group=%s", self._group.member.group_id)
-        self._core.runs_service = True
         yield self._wait_for(self._commits.take_over)
         while not self._must_stop:
             try:
@@ -99,12 +103,17 @@ class ServiceLoop:
             logger.warning("service_left_work_unfinished group=%s error=%r", self._group.member.group_id, error)
         finally:
             self._core.woken = False
-            self._core.runs_service = False
+            self._mark_clients(runs_service=False)
             self._group.offsets.auto_commits = self._had_auto_commits and not self._is_transactional
 
     def stop(self) -> None:
         """Ends the steps after the current record. A signal handler can call it."""
         self._is_stopping = True
+
+    def _mark_clients(self, *, runs_service: bool) -> None:
+        self._core.runs_service = runs_service
+        if self._producer is not None:
+            self._producer.runs_service = runs_service
 
     @property
     def _must_stop(self) -> bool:

@@ -30,8 +30,10 @@ class RunOptions:
         """Checks that a service can keep its promises with these arguments.
 
         :raises KafkaConfigurationError: names the argument that is not valid
-        :raises IllegalStateError: the producer is not ready for a service
+        :raises IllegalStateError: the consumer or the producer is not ready for a service
         """
+        if consumer.runs_service:
+            raise IllegalStateError("another call of run is using this consumer; give each call its own")
         self._check_handler()
         self._check_producer()
         self._check_dead_letter_topic(consumer)
@@ -58,6 +60,8 @@ class RunOptions:
         core = self.producer_core()
         if core is None:
             return
+        if core.runs_service:
+            raise IllegalStateError("another call of run is using this producer; give each call its own")
         if core.config.acks == 0:
             raise invalid("acks", 0, '"all" or 1, so that run can tell whether a result was stored')
         if core.transactions is not None and not core.refuses:

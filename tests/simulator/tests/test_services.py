@@ -460,3 +460,50 @@ def test_a_record_of_a_new_topic_does_not_inherit_the_attempts_of_an_old_one() -
         assert await shop.invoices() == [1]
 
     play(story)
+
+
+def test_a_send_that_the_handler_returns_is_awaited() -> None:
+    async def story(shop: Shop) -> None:
+        async def bill(record: ConsumerRecord) -> object:
+            service.consumer.wakeup()
+            return service.producer.send("invoices", b"%d" % record.value)
+
+        await shop.order([7])
+        service = await shop.service(None)
+        await service.consumer.run(bill, service.producer)
+        assert await shop.invoices() == [7]
+
+    play(story)
+
+
+@in_both_modes
+def test_an_illegal_topic_name_is_blamed_on_its_record(transactional_id: str | None) -> None:
+    async def story(shop: Shop) -> None:
+        await shop.order(range(3))
+        service = await shop.service(transactional_id)
+        service.start(lambda order: service.producer.send("a b" if order == 1 else "invoices", b"0"))
+        await service.stop_at(3)
+        assert await shop.dead_offsets() == [1]
+
+    play(story)
+
+
+@in_both_modes
+def test_a_client_serves_one_run_at_a_time(transactional_id: str | None) -> None:
+    async def story(shop: Shop) -> None:
+        service = await shop.service(transactional_id)
+        service.start()
+        await shop.order([0])
+        async with AsyncConsumer("dead", group_id="other", **shop.settings) as other:
+            with pytest.raises(errors.IllegalStateError, match="this producer"):
+                await other.run(print, service.producer)
+        with pytest.raises(errors.IllegalStateError, match="this consumer"):
+            await service.consumer.run(print)
+        await service.stop_at(1)
+
+        service.start()
+        await shop.order([1])
+        await service.stop_at(2)
+        assert await shop.invoices() == [0, 1]
+
+    play(story)
