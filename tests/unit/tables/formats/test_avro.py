@@ -63,7 +63,6 @@ TYPES = [
     (logical("bytes", "decimal", precision=40), pa.string(), [Decimal(10**39)], [str(10**39)]),
     (logical("fixed", "uuid", name="U", size=16), pa.string(), [ID.bytes], [str(ID)]),
     (logical("fixed", "duration", name="D", size=12), pa.binary(12), [b"123456789012"], None),
-    ({"type": "fixed", "name": "F", "size": 0}, pa.binary(), [b""], None),
     (logical("long", "timestamp-millis"), pa.timestamp("ms", "UTC"), [datetime(9999, 1, 1, tzinfo=UTC)], None),
     (logical("long", "local-timestamp-micros"), pa.timestamp("us"), [NOON], None),
     (logical("int", "timestamp-millis"), pa.int32(), [5], None),
@@ -90,6 +89,15 @@ def test_types(node: Any, arrow_type: pa.DataType, values: list[Any], expected: 
     assert (decoded.type, decoded.to_pylist()) == (arrow_type, expected or values)
     assert columns(schema_of(node)).encode(decoded) == records
     assert len(decode(schema_of(node), [])) == 0
+
+
+def test_a_fixed_of_size_0() -> None:
+    """fastavro 1.15 refuses this schema, so it cannot write the record, which has no bytes."""
+    schema = schema_of({"type": "fixed", "name": "F", "size": 0})
+    decoded = decode(schema, [b""])
+    assert (decoded.type, decoded.to_pylist()) == (pa.binary(), [b""])
+    assert columns(schema).encode(decoded) == [b""]
+    assert len(decode(schema, [])) == 0
 
 
 def test_categories_of_polars_and_intervals_of_duckdb() -> None:
