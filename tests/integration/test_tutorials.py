@@ -122,7 +122,9 @@ def test_learn_replication(reader: Reader) -> None:
     reader.sees_table(sample("replication-kill-again"), sample("replication-alone"))
 
     ports = {str(9192 + step): reader.sdk_port + step for step in range(3)}
-    assert reader.run(sample("replication-refused", ports)) == sample("replication-refused-output").splitlines()
+    warning, *output = reader.run(sample("replication-refused", ports))
+    assert warning.startswith("records_failed")
+    assert output == sample("replication-refused-output").splitlines()
     assert reader.run(sample("replication-acks-1")) == sample("replication-hidden").splitlines()
 
     brokers = {f"broker-{shown}": f"broker-{reader.own(shown)}" for shown in "13"}
