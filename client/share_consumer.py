@@ -25,7 +25,6 @@ from ..proto.errors import BadRecordError, IllegalArgumentError, IllegalStateErr
 from ..transport.shielding import shielded
 from .arguments import ShareConsumerArguments
 from .consumer_record import K, V
-from .network.loop_thread import loop_thread
 from .network.waiter import Waiter
 from .serialization.conversion import refuse_async
 from .share.config import share_consumer_config
@@ -238,7 +237,7 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
 
         After `stop`, the consumer joins its group again, with the topics that it had last.
         """
-        if self._is_closed or self._runtime.thread is not loop_thread():  # a forked child has a thread of its own
+        if self._is_closed or self._runtime.thread.is_inherited:
             self._first_topics = self._topics or self._first_topics
             self._finalizer.detach()
             self._open()

@@ -107,9 +107,14 @@ class LoopThread:
         """True on the thread of the loop."""
         return threading.get_ident() == self._thread.ident
 
+    @property
+    def is_inherited(self) -> bool:
+        """True in a forked child process, where the thread does not exist."""
+        return self._pid != os.getpid()
+
     def check(self) -> None:
         """:raises IllegalStateError: this thread must not wait for the loop"""
-        if self._pid != os.getpid():
+        if self.is_inherited:
             raise inherited_client_error()
         refuse_green_threads()
         if self.is_current:

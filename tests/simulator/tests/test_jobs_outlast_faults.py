@@ -56,7 +56,7 @@ def run(test: Callable[[Queue], Awaitable[None]]) -> None:
         world.start()
         await world.until(lambda: all(broker.serving for broker in world.brokers.values()), "the brokers start")
         with (
-            patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop)),
+            patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop, is_inherited=False)),
             patch("klamm.client.share.runtime._open", set()),
         ):
             task = world.client("client", 1).run(lambda: world.loop.create_task(client(world)))

@@ -26,7 +26,7 @@ def test_everything_is_committed_although_the_links_of_clients_are_slow_too(roun
         )
         work = commit_one_of_each_kind(world.bootstrap_servers)
         task = world.client("client", 1).run(lambda: world.loop.create_task(work))
-        with patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop)):
+        with patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop, is_inherited=False)):
             await world.until(task.done, "the client ends", 300)
         task.result()
         assert not world.failures
@@ -63,7 +63,7 @@ def test_the_wait_for_replicas_follows_the_setting_for_slow_networks() -> None:
         work = commit_one_of_each_kind(world.bootstrap_servers)
         task = world.client("client", 1).run(lambda: world.loop.create_task(work))
         with (
-            patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop)),
+            patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop, is_inherited=False)),
             patch.object(world.network, "delay_s", lambda *ends: 3.0 if hosts.issuperset(ends) else delay_s(*ends)),
         ):
             await world.until(task.done, "the client ends", 900)

@@ -577,7 +577,7 @@ def play(seed: int) -> BucketWorld:
     async def main(world: ClusterWorld) -> BucketWorld:
         played = BucketWorld(world, hooks)
         try:
-            with patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop)):
+            with patch("klamm.client.share.runtime.loop_thread", lambda: Mock(loop=world.loop, is_inherited=False)):
                 await played.play()
         except Exception as error:
             error.add_note("\n".join(played.story))
