@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from types import NoneType, UnionType
@@ -18,8 +17,6 @@ class Model(ABC):
 
     encode: Callable[[Any], bytes]
     decode: Callable[[bytes], Any]
-    suspicious_nulls: re.Pattern[bytes] | None = None
-    """A result of `encode` with a null that matches this is read back in any case."""
 
     def __init__(self, annotation: Any) -> None:
         self.classes = classes_of(annotation)
@@ -39,21 +36,13 @@ class Model(ABC):
         return True
 
     def checked_encoder(self) -> Callable[[Any], bytes]:
-        """Returns an `encode` that reads back its first result, and each later one that may have changed."""
+        """Returns an `encode` that reads each result back, and refuses a value that has changed."""
         encode = self.encode
-        may_change_values = self.may_change_values
-        suspicious_nulls = self.suspicious_nulls
-        is_first = True
+        decode = self.decode
 
         def checked_encode(value: Any) -> bytes:
-            nonlocal is_first
             data = encode(value)
-            reads_back = is_first or may_change_values()
-            if suspicious_nulls is not None and data.find(b"null") >= 0:  # faster than `in`, or the search alone
-                reads_back |= suspicious_nulls.search(data) is not None
-            if reads_back:
-                check_unchanged(value, self.decode(data))
-                is_first = False
+            check_unchanged(value, decode(data))
             return data
 
         return checked_encode
@@ -86,7 +75,7 @@ def check_unchanged(sent: Any, read: Any) -> None:
 
     :raises ValueError: they differ; the message names the field
     """
-    if sent != read and (change := first_change(sent, read, type(sent).__name__)):
+    if change := first_change(sent, read, type(sent).__name__):
         raise ValueError(change)
 
 

@@ -11,7 +11,7 @@ from .pydantic_survey import Survey
 
 
 class PydanticModel(DataModel):
-    """Reading a value back costs more than writing it, so this is done only where the type leaves a doubt."""
+    """Writes and reads with a `TypeAdapter`."""
 
     def __init__(self, annotation: Any) -> None:
         super().__init__(annotation)
@@ -25,12 +25,13 @@ class PydanticModel(DataModel):
         self._type = without_none(annotation)
         self._survey = Survey(self._adapter.core_schema, self.name)
         self._serializer = self._adapter.serializer
-        self.suspicious_nulls = self._survey.suspicious_nulls()
         self.encode = self._to_json
         self.decode = self.from_json = self._adapter.validator.validate_json
 
     def _to_json(self, value: Any) -> bytes:
-        return self._serializer.to_json(value, by_alias=True, round_trip=True, warnings="error")
+        # Reading the record back finds wrong types. warnings="error" would release the GIL for each record, which costs
+        # more than that (findings/pydantic-releases-the-gil-for-a-warnings-mode.sh).
+        return self._serializer.to_json(value, by_alias=True, round_trip=True, warnings=False)
 
     def check_writable(self, *, with_json_schema: bool = False) -> None:
         problems = self._survey.losses + (self._survey.schema_mismatches if with_json_schema else [])

@@ -1,13 +1,11 @@
-"""Looks through the core schema of a pydantic type for the ways in which JSON can change its values.
+"""Looks through the core schema of a pydantic type for the ways in which writing can change its values.
 
-Anything that this module does not know counts as doubtful, and the values of a doubtful type are all read back. So a
+Anything that this module does not know counts as doubtful, and in Avro such a type's values are all read back. So a
 new feature of pydantic can cost time, but cannot hide a change.
 """
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Mapping
 from itertools import combinations
 from typing import Any, Final
@@ -40,21 +38,11 @@ class Survey:
         """Describes each field that is written under another name than the JSON Schema has."""
         self.is_doubtful = False
         self.classes: list[type] = []
-        self._before_suspicious_null = {"[", ","}  # an item of a list has no name to tell it by
         self._definitions = {definition["ref"]: definition for definition in schema.get("definitions", ())}
         self._visited: set[str] = set()
         self._visit(schema, name, {})
 
-    def suspicious_nulls(self) -> re.Pattern[bytes]:
-        """Returns a pattern for each null that may stand for infinity or NaN, or for a None that the type forbids.
-
-        pydantic writes such a None without a warning, and validates neither defaults nor assignments.
-        """
-        places = "|".join(f"(?<={re.escape(text)}null)" for text in sorted(self._before_suspicious_null))
-        return re.compile(f"null(?:{places})".encode())
-
-    def _visit(self, schema: _Schema, path: str, config: _Schema, json_key: str = "") -> None:
-        """`json_key` is the text that comes directly before this value, if that is known."""
+    def _visit(self, schema: _Schema, path: str, config: _Schema) -> None:
         kind = schema["type"]
         config = schema.get("config", config)
         self.is_doubtful |= _is_doubtful(schema, config)
@@ -63,12 +51,6 @@ class Survey:
                 self.losses.append(f"{path} is a secret, which is written as stars; use str, or a field_serializer")
             return  # the function decides what is written
         match kind:
-            case "float":
-                self._before_suspicious_null.add(json_key)
-            case "model-field" if _without_default(schema["schema"])["type"] != "nullable":
-                self._before_suspicious_null.add(json_key)
-            case "dict":
-                self._before_suspicious_null.add(":")
             case "model":
                 self.classes.append(schema["cls"])
             case "definition-ref" if schema["schema_ref"] not in self._visited:
@@ -78,10 +60,9 @@ class Survey:
                 self._check_union(schema, path)
         for name, field in _fields(schema).items():
             self._check_alias(name, field, f"{path}.{name}", config)
-            written_name = json.dumps(field.get("serialization_alias", name), ensure_ascii=False)
-            self._visit(field, f"{path}.{name}", config, f"{written_name}:")
+            self._visit(field, f"{path}.{name}", config)
         for inner in _inner_schemas(schema):
-            self._visit(inner, path, config, json_key if kind in ("model-field", "default", "nullable") else "")
+            self._visit(inner, path, config)
 
     def _check_alias(self, name: str, field: _Schema, path: str, config: _Schema) -> None:
         written_name = field.get("serialization_alias", name)

@@ -295,3 +295,16 @@ def test_a_missing_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_annotations_can_be_evaluated(generic: Any) -> None:
     assert generic[Paid].__args__[0] is Paid
     assert generic[Paid, str].__args__ == (Paid, str)
+
+
+@pytest.mark.parametrize("price", [Decimal("0.1"), 2**60 + 1, "cheap"])
+def test_a_value_that_was_assigned_without_validation_is_refused_after_the_first_record(price: Any) -> None:
+    class Offer(BaseModel):
+        price: float
+
+    serializer = producer_config({"value_type": Offer}).serializer
+    offer = Offer(price=0.1)
+    serializer.serialize("offers", None, offer, None)
+    offer.price = price
+    with pytest.raises(IllegalArgumentError):
+        serializer.serialize("offers", None, offer, None)
