@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -57,13 +58,13 @@ def _restore_handlers() -> None:
 
 def _block_signals() -> None:
     """Holds signals back during a fork. Python would drop one that reaches the child before its handler is restored."""
-    if _replaced_handlers:
+    if sys.platform != "win32" and _replaced_handlers:
         _masks_before_fork[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, list(_replaced_handlers))
 
 
 def _unblock_signals() -> None:
     mask = _masks_before_fork.pop(threading.get_ident(), None)
-    if mask is not None:
+    if sys.platform != "win32" and mask is not None:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
