@@ -55,6 +55,7 @@ TEST_PACKAGES: Final = (
     "confluent-kafka",
     "hypothesis",
     "kafka-python",
+    "opentelemetry-api",
     "pytest",
     "pytest-timeout",
     "pytest-xdist",
