@@ -135,8 +135,10 @@ def _test(folder: Path, environment: Environment) -> bool:
     python = folder / "bin" / "python"
     _uv("pip", "install", "--python", str(python), *environment.packages, *TEST_PACKAGES)
     installed = time.monotonic()
+    # The lowest typing-extensions brings an old anyio, whose plug-in gets a warning from pytest 9.2. No test needs it.
+    plugins = ("-p", "no:cacheprovider", "-p", "no:anyio")
     tests = subprocess.run(
-        [python, "-m", "pytest", "-q", "-n", "0", "--tb=short", "-p", "no:cacheprovider", *environment.tests],
+        [python, "-m", "pytest", "-q", "-n", "0", "--tb=short", *plugins, *environment.tests],
         cwd=ROOT, capture_output=True, text=True, check=False,
     )  # fmt: skip
     command = subprocess.run([folder / "bin" / "klamm", "--help"], capture_output=True, text=True, check=False)
