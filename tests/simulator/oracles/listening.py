@@ -16,6 +16,7 @@ from klamm.broker.groups.group_request import HeartbeatRequest, OffsetCommitRequ
 from klamm.broker.groups.offsets_topic import OFFSETS_TOPIC
 from klamm.broker.groups.shard import GroupShard
 from klamm.broker.log import log_retention
+from klamm.broker.log.disks import opening
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.partition_log import PartitionLog
@@ -117,6 +118,7 @@ class _Logs:
 
     def __init__(self, oracles: Oracles, hooks: Hooks) -> None:
         self._oracles = oracles
+        self._spare_log: PartitionLog | None = None  # see `_give_way`
         hooks.around(PartitionLog, "append_as_leader", self._append_as_leader)
         hooks.around(PartitionLog, "append_as_follower", self._append_as_follower)
         hooks.after(PartitionLog, "truncate_to", self._truncated)
@@ -129,6 +131,7 @@ class _Logs:
         hooks.after(LogDirs, "__init__", self._loaded)
         hooks.around(PartitionLog, "restore_topic_id", self._restore_topic_id)
         hooks.after(LogDirs, "note_registered", lambda *_: self._oracles.commits.registered(current_node_id()))
+        hooks.around(opening, "_give_way", self._give_way)
         hooks.around(LogManager, "delete", self._delete)
         hooks.around(LogManager, "set_aside", self._set_aside)
         oracles.compactions.listen(hooks)
@@ -264,11 +267,28 @@ class _Logs:
             self._oracles.logs.copy(current_node_id(), before, self._key(log))
             self._oracles.logs.drop(current_node_id(), before)
 
+    def _give_way(self, give_way: Callable[..., None], loser: opening._Rival, winner: opening._Rival) -> None:
+        """Notes whether the log that a start gives up for one in another directory is spare.
+
+        A spare log may be set aside, or deleted if it is empty. The replica keeps its history, against which `_loaded`
+        checks the log that stays.
+        """
+        end_offset = loser.log.log_end_offset
+        if end_offset == 0 or (winner.key == loser.key and winner.log.log_end_offset >= end_offset):
+            self._spare_log = loser.log
+        try:
+            give_way(loser, winner)
+        finally:
+            self._spare_log = None
+
     def _delete(self, delete: Callable[..., None], manager: LogManager, partition: TopicIdPartition) -> None:
         oracles = self._oracles
         broker_id = current_node_id()
-        name = str(manager.logs[partition].topic_partition)
+        log = manager.logs[partition]
+        name = str(log.topic_partition)
         delete(manager, partition)
+        if log is self._spare_log and log.log_end_offset == 0:
+            return
         is_deleted = partition.topic_id in oracles.metadata.removed
         gone = is_deleted or (broker_id, partition) in oracles.metadata.unassigned
         hosted = (broker_id, oracles.run_of(f"broker-{broker_id}"), partition) in oracles.hosted
@@ -284,8 +304,11 @@ class _Logs:
         """A broker's log is set aside. If the broker gets the partition again, it starts with an empty log."""
         oracles = self._oracles
         broker_id = current_node_id()
-        name = str(manager.logs[partition].topic_partition)
+        log = manager.logs[partition]
+        name = str(log.topic_partition)
         entry = set_aside(manager, partition, *reason)
+        if log is self._spare_log:
+            return entry
         if (
             partition.topic_id not in oracles.metadata.removed
             and (broker_id, partition) not in oracles.metadata.unassigned

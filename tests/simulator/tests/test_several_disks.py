@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from dataclasses import replace
 from functools import partial
 from unittest.mock import patch
 
 import pytest
+from klamm.broker.log.disks import opening
+from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.replication.problems import ProblemKind
 from klamm.broker.server import BrokerServer
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
@@ -15,6 +18,7 @@ from klamm.cluster.partition import PartitionImage
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems import is_fault
 from simulator.faults import image_of
+from simulator.oracles import Breach, Oracles
 from simulator.run import run_plan
 from simulator.schedule import draw, with_two_disks
 from simulator.tests.test_problems import as_client, problems_of, seen_at_broker_1, start
@@ -250,3 +254,42 @@ def test_rule_46_a_replica_that_may_be_elected_is_struck_out_before_it_begins_em
 def test_all_rules_hold_while_replicas_move_between_disks() -> None:
     outcome = run_plan(with_two_disks(replace(draw(1), brokers=3, faults=draw(1).faults[:3])))
     assert outcome.error is None, outcome.transcript
+
+
+async def restart_with_a_log_on_both_disks(world: ClusterWorld, *, records: int, is_copied: bool) -> None:
+    """Restarts broker 2 under the oracles. Its first disk has a copy of a log, or what a failed creation has left."""
+    oracles = Oracles(world)
+    await start_with_two_disks(world)
+    disk = world.brokers[2].disk
+    disk.fail_next("pwrite", errno.ENOSPC, path_end=f"{FIRST}/twice-0/klamm-state")
+    await create(world, "twice", {0: [2]})
+    await world.until(lambda: "b/twice-0" in logs(world), "the second disk takes the log")
+    for _ in range(records):
+        await send(world, "twice", 0)
+    await stop(world, 2)
+    if is_copied:
+        disk.copy_folder(f"{SECOND}/twice-0", f"{FIRST}/twice-0")
+    assert disk.is_folder(f"{FIRST}/twice-0")
+    oracles.step()
+
+    await start_again(world)
+    oracles.step()
+    assert not disk.is_folder(f"{FIRST}/twice-0")
+    assert logs(world)["b/twice-0"] == records
+
+
+@pytest.mark.parametrize(("records", "is_copied"), [(0, False), (3, False), (3, True)])
+def test_rule_24_a_start_may_remove_the_spare_one_of_two_logs(records: int, is_copied: bool) -> None:
+    simulate(1, partial(restart_with_a_log_on_both_disks, records=records, is_copied=is_copied), controllers=1)
+
+
+def test_rule_24_is_broken_by_a_start_that_keeps_the_empty_one_of_two_logs() -> None:
+    shortest_wins = patch.object(opening, "_rank", lambda rival, *_: -rival.log.log_end_offset)
+    with shortest_wins, pytest.raises(Breach, match=r"rule 24: .* twice-0 aside"):
+        simulate(1, partial(restart_with_a_log_on_both_disks, records=3, is_copied=False), controllers=1)
+
+
+def test_rule_24_is_broken_by_a_start_that_deletes_a_copy_with_records() -> None:
+    always_deletes = patch.object(LogManager, "set_aside", lambda manager, key: manager.delete(key))
+    with always_deletes, pytest.raises(Breach, match=r"rule 24: .* deleted the log of twice-0"):
+        simulate(1, partial(restart_with_a_log_on_both_disks, records=3, is_copied=True), controllers=1)
