@@ -172,7 +172,7 @@ class ConfluentClient:
         left = self._producer.flush(RESPONSE_SECONDS_MAX)
         self._result = PollResult()
         try:
-            self._consumer.close()
+            close_consumer(self._consumer)
         except (KafkaException, RuntimeError) as error:
             raise ClientError("unknown", str(error)) from error
         for thread in self._leaving:
@@ -187,7 +187,8 @@ class ConfluentClient:
         by hand (findings/librdkafka-reset-overrides-assigned-offset.sh, and issue 5345 of confluentinc/librdkafka)."""
         old, self._consumer, self._has_subscribed = self._consumer, Consumer(self._consumer_settings), False
         self._leaving = [thread for thread in self._leaving if thread.is_alive()]
-        self._leaving.append(threading.Thread(target=old.close, daemon=True))  # it may wait for a dead coordinator
+        # In a thread, because it may wait for a dead coordinator.
+        self._leaving.append(threading.Thread(target=close_consumer, args=(old,), daemon=True))
         self._leaving[-1].start()
 
     def _report(self) -> None:
@@ -211,6 +212,18 @@ class ConfluentClient:
             self._result.ownerships.append(
                 Ownership(_topic_partitions(revoked), _topic_partitions(assigned), len(self._result.records))
             )
+
+
+def close_consumer(consumer: Consumer) -> None:
+    """Leaves the group, and then closes the consumer.
+
+    `close()` alone can hang while it holds the GIL (issue 4884 of confluentinc/librdkafka).
+    """
+    try:
+        consumer.unsubscribe()
+        consumer.consume(_POLL_RECORDS_MAX, timeout=POLL_SECONDS)
+    finally:
+        consumer.close()
 
 
 def _topic_partitions(partitions: Sequence[TopicPartition]) -> tuple[PartitionKey, ...]:

@@ -12,6 +12,7 @@ from typing import Final
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 from campaigns.clients.client import HEARTBEAT_INTERVAL_MS, METADATA_REFRESH_MS, REQUEST_TIMEOUT_MS, SESSION_TIMEOUT_MS
+from campaigns.clients.confluent_client import close_consumer
 from campaigns.clients.copiers.copy_journal import TRANSACTION_TIMEOUT_MS
 from campaigns.clients.copiers.program import CALL_SECONDS, POLL_SECONDS, RECORDS_MAX, Copying
 from campaigns.clients.copiers.topics import INPUT, OUTPUT, copy_of, places
@@ -73,7 +74,7 @@ def _copy_as_member(producer: Producer, copying: Copying) -> None:
         while not copying.stopping.is_set() and _copy_some(producer, consumer, copying):
             copying.rest()
     finally:
-        consumer.close()
+        close_consumer(consumer)
 
 
 def _copy_some(producer: Producer, consumer: Consumer, copying: Copying) -> bool:
