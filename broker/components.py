@@ -423,6 +423,7 @@ class BrokerComponents:
 
         The coordinators first resign from what has moved to other brokers, so that clients need not wait for replicas.
         """
+        await self.metadata_store.store_deletions(old, new)
         self.groups.resign(new)
         self.transactions.coordinator.resign(new)
         await self.replica_manager.partitions.on_metadata(old, new)

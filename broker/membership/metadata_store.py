@@ -35,6 +35,8 @@ COPY_FILE: Final = ".klamm_metadata"
 COPY_PAUSE_S: Final = 1.0
 """Between two copies, for each `_PARTITIONS_PER_PAUSE` partitions: making one takes about 10 ms for them."""
 _PARTITIONS_PER_PAUSE: Final = 1_000
+_COPY_WAIT_S: Final = 2.0
+"""How long an image waits for its copy. A disk that hangs must not stop the partitions on the other disks."""
 _POSITION_BYTES: Final = 128
 """Always the same size, so that one write replaces it."""
 _HEAD: Final = struct.Struct("<II")  # length, CRC-32
@@ -52,6 +54,7 @@ class MetadataStore:
         self._position = MetadataPosition()
         self._is_due = asyncio.Event()
         self._is_failing = False
+        self._copying = asyncio.Lock()
         self._writing: asyncio.Future[dict[str, OSError]] | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -76,14 +79,24 @@ class MetadataStore:
         if self._task is None:
             self._task = asyncio.create_task(self._keep_copying(), name="metadata-copy")
 
+    async def store_deletions(self, old: MetadataImage, new: MetadataImage) -> None:
+        """Writes the copy at once if `new` deletes tiered records that the bucket never got (rule B5).
+
+        Call this after `note`, and before the broker acts on `new`. Only the metadata explain the gap between the last
+        object and the disk. If a recovery forgot the deletion, the gap would look like a lost object and stop uploads.
+        """
+        if _deletes_past_bucket(old, new):
+            try:
+                async with asyncio.timeout(_COPY_WAIT_S):
+                    await self._copy()
+            except TimeoutError:
+                logger.warning("metadata_copy_late end_offset=%d", new.end_offset)
+
     async def close(self) -> None:
         """Brings the copy up to date, and writes nothing afterwards."""
         if self._task is not None:
             await end_tasks(self._task)
-            if self._writing is not None:
-                await self._writing  # the next copy uses the same temporary file
-            if self._is_due.is_set():
-                await self._copy()
+            await self._copy()
 
     async def _keep_copying(self) -> None:
         if self._pause_s > COPY_PAUSE_S and any(map(self._has_copy, self._folders)):
@@ -104,6 +117,14 @@ class MetadataStore:
         return COPY_PAUSE_S * (1 + self._image.partition_count // _PARTITIONS_PER_PAUSE)
 
     async def _copy(self) -> None:
+        """Brings the copy up to date. Callers take turns, because they use the same temporary file."""
+        async with self._copying:
+            if self._writing is not None:
+                await shielded(self._writing)  # its caller may have been cancelled
+            if self._is_due.is_set():
+                await self._copy_image()
+
+    async def _copy_image(self) -> None:
         image, copy, time_slice = self._image, MetadataCopy(position=self._position), TimeSlice()
         for record in image.to_records():
             copy.records.append(record)
@@ -164,6 +185,13 @@ def _has_same_settings(before: MetadataImage, after: MetadataImage) -> bool:
         before.configs is after.configs
         and before.access_rules is after.access_rules
         and before.scram_credentials is after.scram_credentials
+    )
+
+
+def _deletes_past_bucket(before: MetadataImage, after: MetadataImage) -> bool:
+    return before.remote_logs is not after.remote_logs and any(
+        record.is_tiered and record.start_offset > before.remote_log(partition).end_offset
+        for partition, record in after.remote_logs.items()
     )
 
 

@@ -474,3 +474,37 @@ def test_b1_a_recovery_that_has_lost_the_settings_keeps_the_history_until_somebo
         assert await it.read() == list(range(60)) and not it.problems()
 
     with_topic(scenario, brokers=1)
+
+
+@pytest.mark.parametrize("deleted_by", ["retention", "trim"])
+def test_b5_a_recovery_remembers_the_deletion_of_records_that_were_never_uploaded(deleted_by: str) -> None:
+    async def scenario(it: Tiered) -> None:
+        world, controller = it.world, it.world.controllers[1]
+        await it.write(30)
+        uploaded_below = it.leader.remote.end_offset
+        with patch("klamm.broker.membership.metadata_store.COPY_PAUSE_S", 1_000):
+            await it.configure({"retention.bytes": "8000"})  # the last regular copy of the metadata
+            world.bucket.is_down = True
+            if deleted_by == "retention":
+                await it.write(70)
+            else:
+                await it.write(10)
+                await it.admin.delete_records({T: 35})
+        start_offset = it.leader.log.log_start_offset
+        assert start_offset > uploaded_below
+
+        world.damage.is_quorum_lost = True
+        controller.kill()
+        controller.disk.wipe()
+        recover(world, Random(0))
+        controller.start()
+        world.bucket.is_down = False
+        await asyncio.sleep(60)
+
+        assert not it.problems()
+        assert it.leader.start_offset == start_offset
+        assert await it.read() == list(range(start_offset, it.count))
+        await it.write(10)
+        assert it.leader.remote.end_offset > it.count - 10
+
+    with_topic(scenario, brokers=1)

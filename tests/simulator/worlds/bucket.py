@@ -461,36 +461,13 @@ class BucketWorld:
             or max(it.remote.end_offset, it.start_offset) != it.log.log_end_offset
         ]
 
-    def _lost_trims(self) -> dict[tuple[str, int], int]:
-        """The deletions that a recovery has forgotten, and that leave a gap between the bucket and the disk."""
-        replicas = {topic: self.replica(self.leader(topic), topic) for topic in TOPICS[2:] if self.recovers}
-        return {
-            (topic, 0): it.log.log_start_offset
-            for topic, it in replicas.items()
-            if it is not None and it.remote.is_tiered
-            if it.remote.end_offset < it.log.log_start_offset <= self.oracle.trimmed_to[topic]
-        }
-
-    async def trim_again(self) -> None:
-        """Follows the advice of the status."""
-        while self._not_uploaded():
-            with suppress(KafkaError):
-                if ProblemKind.BUCKET_DAMAGED in self.problems() and (offsets := self._lost_trims()):
-                    await self._admin.delete_records(dict(offsets.items()))
-            await asyncio.sleep(0.1)
-
     async def finish(self) -> None:
         bucket, oracle = self.bucket, self.oracle
-        if (
-            not oracle.damaged
-            and not self._lost_trims()
-            and (problem := self.problems().get(ProblemKind.BUCKET_DAMAGED))
-        ):
+        if not oracle.damaged and (problem := self.problems().get(ProblemKind.BUCKET_DAMAGED)):
             raise Breach("B11", f"a false alarm: {problem}")
         self.world.transcript.note("heal the bucket")
         bucket.is_down, bucket.late = False, 0
         bucket.objects |= oracle.damaged
-        self.tasks.append(self._operator.run(asyncio.create_task, self.trim_again()))
         await self.until(self._not_uploaded, "B11", "these are not uploaded")
         self.tasks.append(self.as_client(self.read_all(self.random.choice(("tiered", "tiered", "plain")))))
         await self.until(lambda: not self.tasks[-1].done(), "B8", "a reader does not reach the end", 100)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 from harness.fake_file_system import FakeFileSystem
@@ -14,6 +15,7 @@ from klamm.broker.membership import metadata_store
 from klamm.broker.membership.metadata_store import COPY_FILE, POSITION_FILE, MetadataStore, read_copy, read_position
 from klamm.cluster.history import position_of
 from klamm.cluster.image import MetadataImage
+from klamm.proto.bucket_pb2 import RemoteLogRecord
 from klamm.proto.identifiers import MetadataOffset
 
 
@@ -60,6 +62,29 @@ def test_a_start_with_many_partitions_keeps_the_old_copy_for_one_pause(monkeypat
             position, copy = read_position(disk, "/data"), read_copy(disk, "/data")
             assert position is not None and position.end_offset == image.end_offset
             assert copy is not None and copy.position.end_offset == copied.end_offset
+        await store.close()
+
+    with threads_in_line():
+        run_virtual(main)
+
+
+def test_a_deletion_goes_on_while_the_disk_hangs_and_is_copied_afterwards() -> None:
+    disk, before = _stored()
+    partition = before.topics["orders"].partitions[0].topic_id_partition
+    record = RemoteLogRecord(is_tiered=True, start_offset=5, end_offset=5)
+    image = replace(before, end_offset=MetadataOffset(before.end_offset + 1), remote_logs={partition: record})
+
+    async def main(loop: VirtualLoop) -> None:
+        store = MetadataStore(disk, "/data")
+        hanging_write = loop.create_future()
+        with patch("asyncio.to_thread", lambda *_: hanging_write):
+            store.note(image, position_of(image, 7))
+            async with asyncio.timeout(60):
+                await store.store_deletions(before, image)
+        hanging_write.set_result({})
+        await asyncio.sleep(2 * metadata_store.COPY_PAUSE_S)
+        copy = read_copy(disk, "/data")
+        assert copy is not None and copy.position.end_offset == image.end_offset
         await store.close()
 
     with threads_in_line():
