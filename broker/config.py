@@ -359,7 +359,10 @@ class BrokerConfig:
 
     @classmethod
     def load(cls, path: Path, errors: ConfigErrors | None = None) -> BrokerConfig:
-        """Reads the file. :raises KafkaConfigurationError: the file cannot be read, or a setting is invalid."""
+        """Reads the file.
+
+        :raises KafkaConfigurationError: the file cannot be read, or a setting is invalid.
+        """
         errors = errors or ConfigErrors()
         return cls.from_properties(read_properties(path, errors), errors)
 

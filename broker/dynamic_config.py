@@ -61,7 +61,10 @@ class DynamicConfig:
         """The names of the stored settings that are not in force."""
 
     async def check(self, settings: Mapping[str, str]) -> None:
-        """Changes nothing. :raises KafkaConfigurationError: the broker could not run with these dynamic settings"""
+        """Changes nothing.
+
+        :raises KafkaConfigurationError: the broker could not run with these dynamic settings
+        """
         await self._prepared(self._honoured(settings), reads_stores=any(map(is_of_security, settings)))
 
     async def on_metadata(self, image: MetadataImage) -> None:

@@ -61,7 +61,10 @@ class GrpcPorts:
             release_port(self._held_port)
 
     def bind(self, components: BrokerComponents, certificates: Mapping[str, Certificates]) -> None:
-        """Binds the ports and adds the services. :raises KafkaError: a port or socket cannot be used."""
+        """Binds the ports and adds the services.
+
+        :raises KafkaError: a port or socket cannot be used.
+        """
         for_clients, *for_external_clients = [
             self._bind_for_clients(listener, components, certificates.get(listener.name))
             for listener in self._config.grpc_listeners

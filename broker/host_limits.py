@@ -15,7 +15,10 @@ _parse_limit: Final = parse_int(minimum=0, maximum=2**31 - 1)
 
 
 def parse_overrides(text: str) -> str:
-    """Checks the form `host:limit,host:limit`, and returns the text. :raises ValueError: it has another"""
+    """Checks the form `host:limit,host:limit`, and returns the text.
+
+    :raises ValueError: it has another
+    """
     _limits(text)
     return text
 

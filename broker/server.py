@@ -482,7 +482,10 @@ class BrokerServer:
         self._stop.set()
 
     async def wait_for_stop(self) -> None:
-        """Returns when a stop is requested. :raises Exception: the error that made the broker stop."""
+        """Returns when a stop is requested.
+
+        :raises Exception: the error that made the broker stop.
+        """
         await self._stop.wait()
         if (failure := self.failure) is not None:
             raise failure

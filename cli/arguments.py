@@ -34,7 +34,10 @@ def parse_node(text: str, role: str, hint: str = "N") -> int:
 
 
 def parse_brokers(text: str, hint: str) -> list[int]:
-    """Reads "1,2,3" or "broker-1,broker-2". :raises typer.BadParameter: it has another form, or names a broker twice"""
+    """Reads "1,2,3" or "broker-1,broker-2".
+
+    :raises typer.BadParameter: it has another form, or names a broker twice
+    """
     brokers = [parse_node(part, "broker", hint) for part in text.split(",")]
     if len(set(brokers)) < len(brokers):
         raise typer.BadParameter(f"{text!r} names a broker twice", param_hint=hint)
@@ -42,7 +45,10 @@ def parse_brokers(text: str, hint: str) -> list[int]:
 
 
 def parse_scope(texts: list[str], hint: str = "--topic") -> Scope:
-    """Reads "TOPIC" and "TOPIC:0,2" texts. :raises typer.BadParameter: one has another form"""
+    """Reads "TOPIC" and "TOPIC:0,2" texts.
+
+    :raises typer.BadParameter: one has another form
+    """
     scope: dict[str, frozenset[int]] = {}
     for text in texts:
         topic, separator, numbers = text.partition(":")
@@ -70,7 +76,10 @@ def now_ms() -> int:
 
 
 def parse_time(text: str, option: str = "--timestamp") -> int:
-    """Returns a time in milliseconds since 1970. :raises typer.BadParameter: the text is not a time"""
+    """Returns a time in milliseconds since 1970.
+
+    :raises typer.BadParameter: the text is not a time
+    """
     with reading_option(option):
         return parse_time_ms(text, now_ms())
 
@@ -86,18 +95,27 @@ def parse_each(parse: Callable[[list[str]], T], texts: list[str] | None, option:
 
 
 def plain_settings(settings: Iterable[tuple[str, str]], option: str) -> dict[str, str]:
-    """Turns values such as 7d and 1GB into numbers. :raises typer.BadParameter: a unit does not fit its setting"""
+    """Turns values such as 7d and 1GB into numbers.
+
+    :raises typer.BadParameter: a unit does not fit its setting
+    """
     with reading_option(option):
         return {name: plain_value(name, value) for name, value in settings}
 
 
 def parse_state(text: str, states: Sequence[str]) -> str:
-    """Returns Kafka's spelling of a state. :raises typer.BadParameter: it is none of these"""
+    """Returns Kafka's spelling of a state.
+
+    :raises typer.BadParameter: it is none of these
+    """
     return parse_choice(text, states, "--state")
 
 
 def parse_choice(text: str, choices: Sequence[str], option: str) -> str:
-    """Returns the choice that matches the text, ignoring case. :raises typer.BadParameter: there is none"""
+    """Returns the choice that matches the text, ignoring case.
+
+    :raises typer.BadParameter: there is none
+    """
     for choice in choices:
         if choice.lower() == text.lower():
             return choice

@@ -77,7 +77,10 @@ def note_similar_subject(client: RegistryClient, subject: str | None) -> None:
 
 
 def required_registry(context: typer.Context, url: str | None) -> RegistryClient:
-    """Like `known_registry`. :raises DeployError: also if none is known"""
+    """Like `known_registry`.
+
+    :raises DeployError: also if none is known
+    """
     if (client := known_registry(context, url)) is None:
         raise DeployError(
             "no schema registry is known; start one with `klamm up --registry`, or name one with --registry-url, in "
@@ -126,7 +129,10 @@ def source_registry(url: str, properties: Mapping[str, str]) -> RegistryClient:
 
 
 def registry_settings(url: str | None, servers: str | None, profile: str | None) -> RegistrySettings | None:
-    """Takes the values of --registry-url, --bootstrap-servers and --profile. :raises ValueError: a URL is not valid"""
+    """Takes the values of --registry-url, --bootstrap-servers and --profile.
+
+    :raises ValueError: a URL is not valid
+    """
     if url is not None and profile is None:
         with suppress(DeployError):  # the URL is clear, even if the cluster is not
             return with_login(url, _registry_of_cluster(servers, None))

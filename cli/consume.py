@@ -255,7 +255,10 @@ def _decoded_line(decoding: Decoding, layout: list[Part], record: ConsumerRecord
 
 
 def _parse_range(from_beginning: bool, offset: str | None, timestamp: str | None, exit_at_end: bool) -> RecordRange:
-    """Reads the options that say where to start and to stop. :raises typer.BadParameter: they are not valid"""
+    """Reads the options that say where to start and to stop.
+
+    :raises typer.BadParameter: they are not valid
+    """
     given = {"--from-beginning": from_beginning or None, "--offset": offset, "--timestamp": timestamp}
     if len(chosen := [name for name, value in given.items() if value is not None]) > 1:
         raise typer.BadParameter(f"{' and '.join(chosen)} cannot be used together")
@@ -330,7 +333,10 @@ def _print_records(
 
 
 def parse_format(text: str | None) -> list[Part]:
-    """Turns a format into functions that each return a part of the line. :raises typer.BadParameter: unknown field"""
+    """Turns a format into functions that each return a part of the line.
+
+    :raises typer.BadParameter: unknown field
+    """
     text = "%s\\n" if text is None else text
     parts: list[Part] = []
     literal = ""

@@ -122,7 +122,10 @@ def add_fault(
 
 
 def parse_fault(text: str) -> FaultRule:
-    """Reads what follows `klamm fault add`. :raises CommandLineError: it has another form"""
+    """Reads what follows `klamm fault add`.
+
+    :raises CommandLineError: it has another form
+    """
     try:
         words = shlex.split(text.strip().removeprefix("klamm fault add"))
     except ValueError as error:

@@ -19,7 +19,10 @@ from ..deploy.machine.standing_cluster import FOLDER_VARIABLE, StandingCluster, 
 
 
 def _no_file(folder: Path) -> Path:
-    """Returns the folder. :raises NotADirectoryError: it is a file"""
+    """Returns the folder.
+
+    :raises NotADirectoryError: it is a file
+    """
     if folder.exists() and not folder.is_dir():
         raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(folder))
     return folder

@@ -249,7 +249,10 @@ def delete_groups(
 
 
 def parse_reset(given: dict[str, Any]) -> OffsetReset:
-    """Reads the option that says where to reset to. :raises typer.BadParameter: not exactly one is given"""
+    """Reads the option that says where to reset to.
+
+    :raises typer.BadParameter: not exactly one is given
+    """
     if len(given) != 1:
         raise typer.BadParameter(
             "use exactly one of --to-earliest, --to-latest, --to-current, --to-offset, --shift-by, --by-duration and "

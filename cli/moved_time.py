@@ -40,7 +40,10 @@ def end_dead_sessions(folder: Folder = FOLDER) -> None:
 
 
 def parse_duration(text: str) -> timedelta:
-    """Reads "46s" or "1h30m". :raises typer.BadParameter: it has another form, or is zero"""
+    """Reads "46s" or "1h30m".
+
+    :raises typer.BadParameter: it has another form, or is zero
+    """
     try:
         length = timedelta(milliseconds=parse_duration_ms(text))
     except (ValueError, OverflowError):

@@ -35,7 +35,10 @@ Throttle = Annotated[
 
 
 def parse_rate(text: str | None) -> int | None:
-    """Reads bytes per second, such as 50MB or 10MiB. :raises typer.BadParameter: it has another form, or is 0"""
+    """Reads bytes per second, such as 50MB or 10MiB.
+
+    :raises typer.BadParameter: it has another form, or is 0
+    """
     if text is None:
         return None
     try:
@@ -48,7 +51,10 @@ def parse_rate(text: str | None) -> int | None:
 
 
 def carry_out(admin: Admin, plan: MovePlan, at_once: int | None = None, bytes_per_second: int | None = None) -> None:
-    """Moves the partitions, and reports progress on standard error. :raises typer.Exit: after Ctrl-C"""
+    """Moves the partitions, and reports progress on standard error.
+
+    :raises typer.Exit: after Ctrl-C
+    """
     with throttled(admin, plan, bytes_per_second, on_retry=_say_retry, on_not_removed=_say_throttle_stays):
         try:
             move_partitions(admin, plan, _say_progress, at_once)

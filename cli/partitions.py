@@ -304,7 +304,10 @@ def _scope(topics: list[str] | None) -> Scope | None:
 
 
 def _read_plan(file: Path) -> tuple[Assignment, DiskPlan]:
-    """Reads a file of kafka-reassign-partitions. :raises KafkaConfigurationError: it has another form"""
+    """Reads a file of kafka-reassign-partitions.
+
+    :raises KafkaConfigurationError: it has another form
+    """
     try:
         document = json.loads(file.read_text(encoding="utf-8"))
         if document.get("version", FILE_VERSION) != FILE_VERSION:

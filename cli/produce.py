@@ -264,7 +264,10 @@ def produce(
 
 
 def _when(delay: str | None, at: str | None) -> dict[str, Any]:
-    """The arguments of `Producer.send` for these options. :raises typer.BadParameter: they are not valid"""
+    """The arguments of `Producer.send` for these options.
+
+    :raises typer.BadParameter: they are not valid
+    """
     if delay is not None and at is not None:
         raise typer.BadParameter("--delay and --at cannot be used together")
     try:
@@ -333,7 +336,10 @@ def _all_or_none(producer: Producer) -> Iterator[None]:
 
 
 def _unescaped(text: str) -> bytes:
-    """Replaces escapes such as \\t. :raises typer.BadParameter: an escape is incomplete"""
+    """Replaces escapes such as \\t.
+
+    :raises typer.BadParameter: an escape is incomplete
+    """
     try:
         return text.encode("latin-1", "backslashreplace").decode("unicode_escape").encode()
     except UnicodeError:

@@ -74,7 +74,10 @@ def create_profile(name: str, bootstrap_servers: str, settings: Mapping[str, str
 
 
 def delete_profile(name: str) -> None:
-    """Deletes a profile, even if its file is damaged. :raises DeployError: there is none with this name"""
+    """Deletes a profile, even if its file is damaged.
+
+    :raises DeployError: there is none with this name
+    """
     if not _path(name).is_file():
         load_profile(name)
     if _stored_profile() == name:

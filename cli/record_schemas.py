@@ -101,7 +101,10 @@ class Encoding:
                 yield begun + stream.readline()
 
     def parse(self, line: bytes) -> NewRecord:
-        """Returns the record of a line. :raises ValueError: the line is not valid, or does not fit its schema"""
+        """Returns the record of a line.
+
+        :raises ValueError: the line is not valid, or does not fit its schema
+        """
         return self._parse(line, self._encode)
 
     def _parse(self, line: bytes, encode: _Encode) -> NewRecord:

@@ -75,7 +75,10 @@ def _say_waiting(problems: list[str]) -> None:
 
 
 def _show(found: ClusterStatus, as_json: bool) -> None:
-    """Prints the state. :raises DeployError: the cluster is not healthy"""
+    """Prints the state.
+
+    :raises DeployError: the cluster is not healthy
+    """
     from .terminal.tables import print_status
 
     if as_json:

@@ -199,7 +199,10 @@ def _abort_by_id(bootstrap_servers: str | None, transactional_ids: list[str]) ->
 
 
 def _abort_hanging(bootstrap_servers: str | None, topic: str, partition: int, producer_id: int) -> None:
-    """Aborts a transaction in one partition. :raises KafkaError: it does not hang there"""
+    """Aborts a transaction in one partition.
+
+    :raises KafkaError: it does not hang there
+    """
     where = TopicPartition(topic, partition)
     with connected_admin(bootstrap_servers) as admin:
         entry = hanging_transaction(admin.list_open_transactions(), where, producer_id)

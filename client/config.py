@@ -56,7 +56,10 @@ class CommonConfig(Security):
 
 
 def admin_config(arguments: Mapping[str, Any]) -> CommonConfig:
-    """Checks the arguments of an admin client. :raises KafkaConfigurationError: names the argument that is not valid"""
+    """Checks the arguments of an admin client.
+
+    :raises KafkaConfigurationError: names the argument that is not valid
+    """
     return CommonConfig(**common_values("Admin", CommonArguments, arguments))
 
 

@@ -338,13 +338,19 @@ class Consumer(ConsumerBase, Generic[V, K]):
             self._read(core, lambda: core.has_assignment, JOIN_WAIT_MS)
 
     def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
-        """Returns the offset of the next record. :raises KafkaTimeoutError: it could not be determined in time"""
+        """Returns the offset of the next record.
+
+        :raises KafkaTimeoutError: it could not be determined in time
+        """
         return self._thread.run(self._of_core().position(partition, timeout_ms))
 
     def beginning_offsets(
         self, partitions: Collection[Partition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
-        """Returns the earliest offset of each partition. :raises KafkaTimeoutError: a leader could not be reached"""
+        """Returns the earliest offset of each partition.
+
+        :raises KafkaTimeoutError: a leader could not be reached
+        """
         return known(self._offsets({TopicPartition(*partition): EARLIEST for partition in partitions}, timeout_ms))
 
     def end_offsets(

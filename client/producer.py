@@ -183,7 +183,10 @@ class Producer(TransactionMethods, Generic[V, K]):
             raise KafkaTimeoutError(f"flush: some callbacks were still running after {timeout} s")
 
     def partitions_for(self, topic: str, timeout_ms: float | None = None) -> set[int]:
-        """Returns the partitions of a topic. :raises KafkaTimeoutError: the topic is unknown after `timeout_ms`"""
+        """Returns the partitions of a topic.
+
+        :raises KafkaTimeoutError: the topic is unknown after `timeout_ms`
+        """
         if not self._started().knows(topic):
             timeout_ms = self._config.max_block_ms if timeout_ms is None else timeout_ms
             self._thread.run(self._core.wait_for_topic(topic, timeout_ms))

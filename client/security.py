@@ -85,7 +85,10 @@ class Security:
         return self.security_protocol.startswith("SASL")
 
     def certificates(self) -> Certificates | None:
-        """What TLS needs, or None without TLS. :raises KafkaConfigurationError: a file cannot be used"""
+        """What TLS needs, or None without TLS.
+
+        :raises KafkaConfigurationError: a file cannot be used
+        """
         if not self.has_tls:
             return None
         from ..transport.real_time import wall_time

@@ -154,8 +154,9 @@ class ConfigResource:
     def __init__(
         self, resource_type: ConfigResourceType | str, name: str, configs: Mapping[str, str | None] | None = None
     ) -> None:
-        """As in kafka-python, the type can be given by its name, such as "TOPIC". :raises ValueError: the type is
-        unknown
+        """As in kafka-python, the type can be given by its name, such as "TOPIC".
+
+        :raises ValueError: the type is unknown
         """
         if isinstance(resource_type, str):
             if resource_type.upper() not in ConfigResourceType.__members__:

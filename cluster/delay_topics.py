@@ -35,7 +35,10 @@ def target_of(image: MetadataImage, name: str) -> str | None:
 
 
 def route_of(image: MetadataImage, name: str) -> Route:
-    """The route from an inbox or a ladder. :raises InvalidTopicError: there is none; the message says what to do."""
+    """The route from an inbox or a ladder.
+
+    :raises InvalidTopicError: there is none; the message says what to do.
+    """
     target = target_name(name)
     topic, ladder = image.topics.get(target), target + LADDER_SUFFIX
     if is_internal_topic(target) or target_of(image, target) is not None:

@@ -68,7 +68,10 @@ def size_hint(entry: ConfigEntry) -> str:
 
 
 def entered_value(name: str, form: Mapping[str, object]) -> str | None:
-    """The value of the form "Set" as nodes take it; None for "Reset". :raises ValueError: its unit does not fit"""
+    """The value of the form "Set" as nodes take it; None for "Reset".
+
+    :raises ValueError: its unit does not fit
+    """
     if "reset" in form:
         return None
     text = str(form.get("value", ""))

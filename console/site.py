@@ -173,7 +173,10 @@ Change = Callable[[Request, FormData], Awaitable[str]]
 
 
 def admit_reader(request: Request) -> None:
-    """Call this before a request reads records. :raises HTTPException: the user has too many such requests under way"""
+    """Call this before a request reads records.
+
+    :raises HTTPException: the user has too many such requests under way
+    """
     exchange = request.scope.get(EXCHANGE)
     if exchange is not None and not exchange.take(request.app.state.readers, 1):
         raise HTTPException(429, "Too many searches and live views are open. Close some, and try again.")
@@ -222,7 +225,10 @@ def within(visit: Visit, address: str) -> str:
 
 
 def text_of(form: FormData, name: str) -> str:
-    """A field of a form. :raises ValueError: it is empty"""
+    """A field of a form.
+
+    :raises ValueError: it is empty
+    """
     value = str(form.get(name, "")).strip()
     if not value and name != "confirmation":
         raise ValueError(f"the field {name.replace('_', ' ')!r} is empty")
@@ -230,7 +236,10 @@ def text_of(form: FormData, name: str) -> str:
 
 
 def time_ms_of(text: str) -> int:
-    """Milliseconds since 1970 of a time in UTC. :raises ValueError: it is none"""
+    """Milliseconds since 1970 of a time in UTC.
+
+    :raises ValueError: it is none
+    """
     try:
         return round(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp() * 1000)
     except ValueError:
@@ -238,7 +247,10 @@ def time_ms_of(text: str) -> int:
 
 
 def number_of(form: FormData, name: str) -> int:
-    """A whole number in a form. :raises ValueError: it is none"""
+    """A whole number in a form.
+
+    :raises ValueError: it is none
+    """
     value = text_of(form, name)
     if not value.lstrip("-").isdecimal():
         raise ValueError(f"{name.replace('_', ' ')!r} must be a whole number, not {value!r}")

@@ -113,7 +113,10 @@ class Visit:
 
     @contextlib.asynccontextmanager
     async def request(self) -> AsyncIterator[None]:
-        """Tracks a request for the duration of the block. :raises VisitEndedError: `end` has cancelled it"""
+        """Tracks a request for the duration of the block.
+
+        :raises VisitEndedError: `end` has cancelled it
+        """
         until_end = asyncio.timeout(None)
         self._requests[until_end] = asyncio.current_task()
         try:

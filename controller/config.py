@@ -221,13 +221,19 @@ class ControllerConfig:
 
     @classmethod
     def load(cls, path: Path, errors: ConfigErrors | None = None) -> ControllerConfig:
-        """Reads the file. :raises KafkaConfigurationError: it cannot be read, or something in it is not valid."""
+        """Reads the file.
+
+        :raises KafkaConfigurationError: it cannot be read, or something in it is not valid.
+        """
         errors = errors or ConfigErrors()
         return cls.from_properties(read_properties(path, errors), errors)
 
     @classmethod
     def parse(cls, text: str) -> ControllerConfig:
-        """Reads the text of a file. :raises KafkaConfigurationError: something in it is not valid."""
+        """Reads the text of a file.
+
+        :raises KafkaConfigurationError: something in it is not valid.
+        """
         return cls.from_properties(parse_properties(text))
 
     @classmethod

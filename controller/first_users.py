@@ -111,7 +111,10 @@ def encode_users(users: Iterable[ScramCredential]) -> bytes:
 
 
 def read_users(data_folder: Path, file_system: DurableFiles | None = None) -> tuple[ScramCredential, ...]:
-    """Returns the first users in the folder of a controller, if it has any. :raises DataFolderError: damaged"""
+    """Returns the first users in the folder of a controller, if it has any.
+
+    :raises DataFolderError: damaged
+    """
     path = data_folder / FIRST_USERS
     data = read_or_refuse(file_system or DiskFiles(), path)
     if not data:

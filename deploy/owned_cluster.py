@@ -124,7 +124,10 @@ class OwnedCluster:
         return await_all_brokers
 
     def await_ready(self, timeout_s: float) -> None:
-        """Waits until the nodes of the last `order` are ready. :raises NodeStartError: one did not get ready"""
+        """Waits until the nodes of the last `order` are ready.
+
+        :raises NodeStartError: one did not get ready
+        """
         self.processes.await_ready(self.processes.confirm(self._orders), timeout_s=timeout_s)
         self._orders = []
 

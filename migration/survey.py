@@ -46,7 +46,10 @@ class Selection:
         return self.has(name) or (name.endswith(SUFFIXES) and self.has(name, True))
 
     def copies_in(self, target: Target) -> dict[str, TargetTopic]:
-        """Returns the chosen copies, also promoted ones. :raises KafkaConfigurationError: a pattern matches none"""
+        """Returns the chosen copies, also promoted ones.
+
+        :raises KafkaConfigurationError: a pattern matches none
+        """
         found = {}
         for name, each in sorted(target.topics(self.may_have).items()):
             is_copy = each.is_promoted or (each.copy_of and not each.copy_of.startswith(RESTORE_PREFIX))

@@ -72,7 +72,10 @@ class ConsumerProtocolSubscription:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads the bytes that a member sent. :raises ConsumerProtocolError: it is not a subscription."""
+        """Reads the bytes that a member sent.
+
+        :raises ConsumerProtocolError: it is not a subscription.
+        """
         with _translated("subscription of a group member: "):
             reader = _reader(data)
             version = _version(reader)
@@ -100,7 +103,10 @@ class ConsumerProtocolAssignment:
     version: int = LATEST_VERSION
 
     def encode(self) -> bytes:
-        """The bytes on the wire. :raises ConsumerProtocolError: a value does not fit."""
+        """The bytes on the wire.
+
+        :raises ConsumerProtocolError: a value does not fit.
+        """
         with _translated():
             writer = _begin(self.version)
             _write_partitions(writer, self.partitions)
@@ -109,7 +115,10 @@ class ConsumerProtocolAssignment:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Reads the bytes that a leader sent. :raises ConsumerProtocolError: it is not an assignment."""
+        """Reads the bytes that a leader sent.
+
+        :raises ConsumerProtocolError: it is not an assignment.
+        """
         with _translated("assignment of a group member: "):
             reader = _reader(data)
             version = _version(reader)
@@ -133,7 +142,10 @@ def encode_topic_partitions(partitions: Iterable[TopicPartition]) -> bytes:
 
 
 def decode_topic_partitions(data: bytes) -> tuple[tuple[TopicPartition, ...], bytes]:
-    """The array at the start of the bytes, and what follows it. :raises ConsumerProtocolError: there is none."""
+    """The array at the start of the bytes, and what follows it.
+
+    :raises ConsumerProtocolError: there is none.
+    """
     with _translated("user data of a group member: "):
         reader = _reader(data)
         return _read_partitions(reader), reader.raw(reader.remaining)

@@ -44,7 +44,10 @@ def setup_advice(topic: str) -> str:
 
 
 def delay_seconds(delay: float | timedelta | None) -> float:
-    """Checks the argument `delay` of the SDK. :raises KafkaError: it is not valid"""
+    """Checks the argument `delay` of the SDK.
+
+    :raises KafkaError: it is not valid
+    """
     delay_s = delay.total_seconds() if isinstance(delay, timedelta) else delay
     if not (isinstance(delay_s, int | float) and delay_s >= 0):
         raise KafkaError(f"delay must be seconds or a timedelta, and not negative; it is {delay!r}")

@@ -357,7 +357,10 @@ def uuid_of(data: bytes) -> UUID:
 
 
 def encoded_string(value: str, flexible: bool = False) -> bytes:
-    """A string with its length. :raises WireError: it is too long, or no valid Unicode."""
+    """A string with its length.
+
+    :raises WireError: it is too long, or no valid Unicode.
+    """
     try:
         data = value.encode()
     except UnicodeEncodeError:

@@ -33,7 +33,10 @@ def can_share_held_port() -> bool:
 
 
 def lock_file(descriptor: int) -> None:
-    """Locks a file until it is closed, or the process ends. :raises BlockingIOError: somebody else has the lock"""
+    """Locks a file until it is closed, or the process ends.
+
+    :raises BlockingIOError: somebody else has the lock
+    """
     if sys.platform == "win32":
         import msvcrt
 

@@ -96,7 +96,10 @@ class Brokers:
             await _ask(self._cluster, DescribeRightsRequest(principal=ANONYMOUS))
 
     async def allowed(self, caller: Caller, rights: Sequence[Right]) -> list[bool]:
-        """Whether the caller has each of the rights. :raises KafkaError: the brokers do not say"""
+        """Whether the caller has each of the rights.
+
+        :raises KafkaError: the brokers do not say
+        """
         found: list[bool] = []
         for start in range(0, len(rights), RIGHTS_PER_REQUEST_MAX):
             request = DescribeRightsRequest(principal=caller.principal, host=caller.host)

@@ -67,8 +67,9 @@ class Logins:
         self._log = BoundedLog(logger)
 
     async def caller(self, authorization: str | None, certificate: bytes | None, host: str) -> Caller:
-        """Returns the caller. The header takes precedence over the certificate. :raises RegistryError: the client is
-        not let in
+        """Returns the caller. The header takes precedence over the certificate.
+
+        :raises RegistryError: the client is not let in
         """
         if authorization is None and certificate is None:
             if self.users is not None:

@@ -82,7 +82,10 @@ class UnreadableRecordError(ValueError):
 
 
 def encode(change: Change, seq: int, node: int, topic: str, owner: str = "") -> tuple[bytes, bytes]:
-    """Returns the key and the value. :raises RegistryError: the record is too large"""
+    """Returns the key and the value.
+
+    :raises RegistryError: the record is too large
+    """
     item = change.item
     key: Json = {"keytype": item.type}
     if item.type is KeyType.DELETED_IDS:

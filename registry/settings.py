@@ -181,7 +181,10 @@ class RegistrySettings:
 
     @classmethod
     def load(cls, path: Path | None, overrides: Mapping[str, str] | None = None) -> RegistrySettings:
-        """Reads a file, if there is one. :raises KafkaConfigurationError: names all that is wrong"""
+        """Reads a file, if there is one.
+
+        :raises KafkaConfigurationError: names all that is wrong
+        """
         errors = ConfigErrors()
         properties = {} if path is None else read_properties(path, errors)
         return cls.from_properties({**properties, **(overrides or {})}, errors)
@@ -217,7 +220,10 @@ def client_argument(key: str) -> str | None:
 
 
 def keys_in_file(path: Path) -> set[str]:
-    """The keys of a file; those of the client as its arguments. :raises KafkaConfigurationError: it cannot be read"""
+    """The keys of a file; those of the client as its arguments.
+
+    :raises KafkaConfigurationError: it cannot be read
+    """
     return {client_argument(key) or key for key in read_properties(path)}
 
 

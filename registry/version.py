@@ -100,7 +100,10 @@ def merge_metadata(*layers: Json | None) -> Json | None:
 
 
 def rule_texts(rule_set: Json | None) -> list[str]:
-    """All that a rule set says, however it is spelled. :raises TypeError, AttributeError: it has the wrong shape"""
+    """All that a rule set says, however it is spelled.
+
+    :raises TypeError, AttributeError: it has the wrong shape
+    """
     rule_set, texts = rule_set or {}, []
     for given in (each for name in _RULE_LISTS for each in rule_set.get(name) or ()):
         rule = _RULE_DEFAULTS | {key: value for key, value in given.items() if value}

@@ -64,7 +64,10 @@ class RegistrySettings:
 
 
 def parse_urls(text: str) -> list[str]:
-    """Returns the URLs between the commas. :raises ValueError: one is not valid; the message does not quote it"""
+    """Returns the URLs between the commas.
+
+    :raises ValueError: one is not valid; the message does not quote it
+    """
     urls = [each.strip().rstrip("/") for each in text.split(",")]
     for url in urls:
         try:
@@ -97,7 +100,10 @@ def path_of(*parts: object) -> str:
 
 @contextmanager
 def expected_shape() -> Iterator[None]:
-    """For code that reads a response. :raises RegistryError: the response lacks a field, or has a wrong type"""
+    """For code that reads a response.
+
+    :raises RegistryError: the response lacks a field, or has a wrong type
+    """
     try:
         yield
     except (KeyError, IndexError, TypeError, AttributeError, OverflowError, RecursionError) as error:

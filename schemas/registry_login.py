@@ -22,7 +22,9 @@ _LOGIN_ADVICE: Final = "use a profile with --user that names it with --registry-
 def with_login(
     url: str, own: str | None, login: Mapping[str, Any] | None = None, advice: str = _LOGIN_ADVICE
 ) -> RegistrySettings:
-    """Returns the settings for the registry at `url`. :raises ValueError: a URL is not valid
+    """Returns the settings for the registry at `url`.
+
+    :raises ValueError: a URL is not valid
 
     :param own: the registry that belongs to the login
     :param login: the SDK's `SecurityArguments`; by default, those in the file of KLAMM_CLIENT_CONFIG

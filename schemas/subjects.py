@@ -248,7 +248,10 @@ def compare(
     lenient: bool = False,
     validate: bool = True,
 ) -> Verdict:
-    """Compares a schema with each of the earlier ones, offline. :raises InvalidSchemaError: one is invalid"""
+    """Compares a schema with each of the earlier ones, offline.
+
+    :raises InvalidSchemaError: one is invalid
+    """
     forms = sandbox.check(new)
     problems: list[str] = []
     warnings: list[str] = []

@@ -54,7 +54,10 @@ class WorkerProcess:
         return self._process is not None
 
     def start(self) -> subprocess.Popen[bytes]:
-        """Does not wait for the process. :raises OSError: it cannot be started"""
+        """Does not wait for the process.
+
+        :raises OSError: it cannot be started
+        """
         with self._lock:
             if self._is_closed:
                 raise OSError("the sandbox for schemas is closed")
@@ -71,7 +74,10 @@ class WorkerProcess:
             return self._process
 
     def send(self, action: str, schemas: list[Schema], arguments: dict[str, Any]) -> None:
-        """Sends a request. :raises OSError: no process can be started"""
+        """Sends a request.
+
+        :raises OSError: no process can be started
+        """
         if (process := self._process) is not None and process.poll() is not None:
             self.end()  # it was killed while it was idle, which is not this request's fault
         request = [action, [(schema.type, schema.text, schema.imports) for schema in schemas], arguments]

@@ -84,7 +84,10 @@ class Connection:
         return cast(Source, KafkaSource(self.kafka, group_id))
 
     def registry(self) -> RegistryClient | None:
-        """Returns None if no registry is known. :raises ValueError: its URL is not valid"""
+        """Returns None if no registry is known.
+
+        :raises ValueError: its URL is not valid
+        """
         if not self._registry:
             return None
         if isinstance(self._registry, RegistrySettings):

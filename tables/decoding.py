@@ -87,7 +87,10 @@ class Decoder:
         return extended
 
     def decode(self, raw: pa.RecordBatch) -> pa.RecordBatch:
-        """Returns one row for each record. :raises InvalidRecordError: one is bad, and `on_error` is "raise" """
+        """Returns one row for each record.
+
+        :raises InvalidRecordError: one is bad, and `on_error` is "raise"
+        """
         count, content = raw.num_rows, raw["_value"]
         keys, key_errors = self._key.decode(raw, self._on_error)
         values, errors = self._value.decode(raw, self._on_error)

@@ -60,12 +60,18 @@ class Source(Consumer):
             fetched.new_reader = usual
 
     def topic_id(self, topic: str) -> str:
-        """Returns the current id of a topic as a UUID. :raises KafkaError: it does not exist"""
+        """Returns the current id of a topic as a UUID.
+
+        :raises KafkaError: it does not exist
+        """
         with Admin(**self._admin_arguments) as admin:
             return str(admin.describe_topics([topic])[0].topic_id)
 
     def is_compacted(self, topic: str) -> bool:
-        """True if the topic's `cleanup.policy` includes "compact". :raises KafkaError: it does not exist"""
+        """True if the topic's `cleanup.policy` includes "compact".
+
+        :raises KafkaError: it does not exist
+        """
         with Admin(**self._admin_arguments) as admin:
             (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
         return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in entries)

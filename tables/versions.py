@@ -88,7 +88,10 @@ class Column:
         return self._metadata == _markers(field) and _widened(self._type, field.type) is not None
 
     def convert(self, array: pa.Array, key: Hashable, to: pa.DataType) -> pa.Array:
-        """Converts the values of a version. `to` is the type of `field()`. :raises pa.ArrowInvalid: one would change"""
+        """Converts the values of a version. `to` is the type of `field()`.
+
+        :raises pa.ArrowInvalid: one would change
+        """
         if pa.types.is_struct(to):
             fields = [
                 child.convert(array.field(child.sources[key]), key, field.type)

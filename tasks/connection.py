@@ -32,7 +32,10 @@ class Connection:
         _connections.add(self)
 
     def topic(self, queue: str) -> str:
-        """Returns the name of a queue's topic and share group. :raises KafkaConfigurationError: it is not valid"""
+        """Returns the name of a queue's topic and share group.
+
+        :raises KafkaConfigurationError: it is not valid
+        """
         name = self._prefix + queue
         if not _TOPIC.fullmatch(name) or name.endswith(SUFFIXES):
             raise KafkaConfigurationError(

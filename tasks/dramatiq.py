@@ -37,7 +37,10 @@ class KlammBroker(dramatiq.Broker):
             self.emit_after("declare_queue", queue_name)
 
     def enqueue(self, message: dramatiq.Message[Any], *, delay: int | None = None) -> dramatiq.Message[Any]:
-        """Returns when the message is stored. `delay` is in ms. :raises ConnectionFailed: it may not be stored"""
+        """Returns when the message is stored. `delay` is in ms.
+
+        :raises ConnectionFailed: it may not be stored
+        """
         self.emit_before("enqueue", message, delay)
         try:
             self._connection.send(message.queue_name, message.encode(), delay=max(delay or 0, 0) / 1000 or None)
@@ -63,7 +66,10 @@ class KlammBroker(dramatiq.Broker):
             _raise(error)
 
     def join(self, queue_name: str, *, timeout: int | None = None) -> None:
-        """Waits until all messages are done, also delayed ones. :raises QueueJoinTimeout: after `timeout` ms"""
+        """Waits until all messages are done, also delayed ones.
+
+        :raises QueueJoinTimeout: after `timeout` ms
+        """
         self._connection.ensure(queue_name)
         began = time.monotonic()
         with self._connection.admin() as admin:

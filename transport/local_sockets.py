@@ -26,7 +26,10 @@ else:
 
 
 def open_descriptors() -> list[int]:
-    """Returns the file descriptors of this process. :raises OSError: the system does not tell, or none is left"""
+    """Returns the file descriptors of this process.
+
+    :raises OSError: the system does not tell, or none is left
+    """
     try:
         names = os.listdir("/dev/fd")
     except FileNotFoundError:  # on Linux it is only a link, which a bare container may lack

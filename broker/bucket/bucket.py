@@ -89,7 +89,10 @@ class Bucket:
             raise BucketError(self.refusal) from None
 
     async def require_own(self) -> None:
-        """Waits for the first check. :raises BucketError: the bucket is not known to be the cluster's."""
+        """Waits for the first check.
+
+        :raises BucketError: the bucket is not known to be the cluster's.
+        """
         await self.was_checked.wait()
         if self.refusal:
             raise BucketError(self.refusal)

@@ -73,7 +73,9 @@ class Downloads:
         self.held_bytes = 0
 
     def get(self, block: Block, on_outcome: OnOutcome) -> Batches:
-        """:raises Downloading: it is not here yet. :raises BucketError: its download has just failed."""
+        """:raises Downloading: it is not here yet.
+        :raises BucketError: its download has just failed.
+        """
         now_ms, download = self._clock.monotonic_ms(), self._downloads.get(block)
         if download is not None and isinstance(download.outcome, BucketError):
             if now_ms - download.arrived_ms < RETRY_MS:

@@ -100,7 +100,10 @@ def records_bytes_of(entry: RemoteObject) -> int:
 
 
 def decode_footer(key: str, data: Buffer) -> ObjectFooter:
-    """`data` is the end of an object, with all of its footer. :raises DamagedObjectError: it fails its checksum."""
+    """`data` is the end of an object, with all of its footer.
+
+    :raises DamagedObjectError: it fails its checksum.
+    """
     length, crc = TRAILER.unpack(bytes(data[-TRAILER.size :]).rjust(TRAILER.size, b"\0"))
     body = bytes(data[-TRAILER.size - length : -TRAILER.size])
     if not 0 < len(body) == length or crc32c(body) != crc or (footer := ObjectFooter.FromString(body)).entry.key != key:

@@ -97,7 +97,8 @@ class StateLog(Protocol):
         """All that is in the log up to its end, in pieces, letting other tasks run in between. It reads at least one
         batch at a time, and about `slice_bytes`. Markers that end nothing may be left out.
 
-        :raises NotCoordinatingError: the leadership is over. :raises KafkaStorageError: the log cannot be read.
+        :raises NotCoordinatingError: the leadership is over.
+        :raises KafkaStorageError: the log cannot be read.
         """
 
 

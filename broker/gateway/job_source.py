@@ -108,7 +108,10 @@ class JobSource:
             self._session.link.tell(request)
 
     async def acknowledge(self, request: ForwardedRequest) -> Sequence[int]:
-        """Returns an error code for each acknowledgement. :raises KafkaError: they have all failed."""
+        """Returns an error code for each acknowledgement.
+
+        :raises KafkaError: they have all failed.
+        """
         retries = Retries(_ACKNOWLEDGE_MS)
         while True:
             try:

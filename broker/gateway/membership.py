@@ -44,7 +44,10 @@ class Membership:
         self._is_due = asyncio.Event()
 
     async def join(self) -> None:
-        """Returns when the group has its start offsets. :raises KafkaError: it refuses, or has no coordinator."""
+        """Returns when the group has its start offsets.
+
+        :raises KafkaError: it refuses, or has no coordinator.
+        """
         retries = Retries(_JOIN_MS)
         while True:
             try:
@@ -55,7 +58,10 @@ class Membership:
                 await retries.pause_or_raise(error)
 
     async def stay(self) -> None:
-        """Sends heartbeats until it is cancelled. :raises KafkaError: the group refuses the member permanently."""
+        """Sends heartbeats until it is cancelled.
+
+        :raises KafkaError: the group refuses the member permanently.
+        """
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._interval_ms / 1000):

@@ -67,7 +67,10 @@ class Publication:
         self._response = PublishResponse()
 
     async def publish(self) -> PublishResponse:
-        """Records that were not written have an error. :raises KafkaError: no record was written."""
+        """Records that were not written have an error.
+
+        :raises KafkaError: no record was written.
+        """
         name = self._request.topic
         if name not in self._forwarder.image().topics and await self._caller.view.commands.create_missing([name]):
             raise TopicAuthorizationFailedError(f"there is no topic {name}, and creating it needs the right Create")

@@ -258,7 +258,10 @@ class GroupConfig:
 
     @classmethod
     def from_values(cls, values: ConfigValues) -> GroupConfig:
-        """Reads these settings of a file. :raises KafkaConfigurationError: they contradict one another."""
+        """Reads these settings of a file.
+
+        :raises KafkaConfigurationError: they contradict one another.
+        """
         for name in ("session_timeout_ms", "heartbeat_interval_ms", "assignment_interval_ms"):
             _check_between(values, ConsumerGroupConfig, name, f"min_{name}", f"max_{name}")
         _check_between(values, cls, "min_session_timeout_ms", "min_session_timeout_ms", "max_session_timeout_ms")

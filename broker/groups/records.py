@@ -168,7 +168,10 @@ def _member_value(member: MemberMetadata) -> bytes:
 
 
 def key_version(key: bytes) -> int:
-    """The version of a key, which is the kind of its record. :raises WireError: there are not even two bytes."""
+    """The version of a key, which is the kind of its record.
+
+    :raises WireError: there are not even two bytes.
+    """
     if len(key) < 2:
         raise WireError(f"a key of {len(key)} bytes")
     version: int = _INT16.unpack_from(key)[0]
@@ -176,7 +179,10 @@ def key_version(key: bytes) -> int:
 
 
 def parse_offset_key(key: bytes) -> OffsetKey:
-    """A key of version 0 or 1. :raises WireError:"""
+    """A key of version 0 or 1.
+
+    :raises WireError:
+    """
     reader = record_reader(key)
     if reader.int16() not in OFFSET_KEY_VERSIONS:
         raise WireError("not the key of an offset")
@@ -184,7 +190,10 @@ def parse_offset_key(key: bytes) -> OffsetKey:
 
 
 def parse_group_metadata_key(key: bytes) -> GroupMetadataKey:
-    """A key of version 2. :raises WireError:"""
+    """A key of version 2.
+
+    :raises WireError:
+    """
     reader = record_reader(key)
     if reader.int16() != GROUP_METADATA_KEY_VERSION:
         raise WireError("not the key of a classic group")
@@ -208,7 +217,10 @@ def is_known_offset_value(value: bytes) -> bool:
 
 
 def parse_offset_value(value: bytes) -> OffsetValue:
-    """Versions 0 to 4. :raises WireError:"""
+    """Versions 0 to 4.
+
+    :raises WireError:
+    """
     reader, version = _value_reader(value)
     offset = reader.int64()
     epoch = reader.int32() if version >= 3 else NONE_ID
@@ -237,7 +249,10 @@ def parse_topic_id(data: bytes) -> TopicId:
 
 
 def parse_group_metadata(value: bytes) -> GroupMetadata:
-    """Versions 0 to 4. :raises WireError:"""
+    """Versions 0 to 4.
+
+    :raises WireError:
+    """
     reader, version = _value_reader(value)
     protocol_type = reader.string()
     generation = reader.int32()

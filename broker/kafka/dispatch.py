@@ -167,7 +167,10 @@ class Dispatcher:
         self._deliver(connection, correlation_id, route, result, len(frame), begun)
 
     def finish(self, slot: Slot, encode: Encode, result: Any) -> None:
-        """Puts the response into the slot of a request that has waited. :raises WireError: see `dispatch`."""
+        """Puts the response into the slot of a request that has waited.
+
+        :raises WireError: see `dispatch`.
+        """
         slot.parts = encode(result)
         slot.done = True
         self._request_times[slot.route.api.name].observe(perf_counter() - slot.begun)

@@ -70,7 +70,10 @@ class KafkaListener:
         return {name: sockets[0].getsockname()[1] for name, sockets in self._sockets.items()}
 
     async def serve(self, broker: BrokerContext) -> None:
-        """Begins to accept connections. :raises KafkaError: another process has taken a port since `bind`."""
+        """Begins to accept connections.
+
+        :raises KafkaError: another process has taken a port since `bind`.
+        """
         self.broker = broker
         self.limits.start(broker.unsent_responses)
         for each in self._config.listeners:

@@ -31,7 +31,8 @@ def read_checked(file_system: FileSystem, path: str) -> bytes:
 def read_small_file(file_system: FileSystem, path: str) -> bytes:
     """Returns a whole file.
 
-    :raises FileNotFoundError: there is none. :raises CorruptFileError: the disk cannot read it.
+    :raises FileNotFoundError: there is none.
+    :raises CorruptFileError: the disk cannot read it.
     :raises OSError: the process lacks something, such as a descriptor or a permission.
     """
     try:

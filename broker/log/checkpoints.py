@@ -51,7 +51,10 @@ def encode_offsets(offsets: Mapping[TopicPartition, Offset]) -> bytes:
 
 
 def read_offsets(file_system: FileSystem, path: str) -> dict[TopicPartition, Offset]:
-    """Returns {} if there is no file. :raises CorruptFileError: it is torn."""
+    """Returns {} if there is no file.
+
+    :raises CorruptFileError: it is torn.
+    """
     rows = _read_lines(file_system, path, _OFFSET_LINE) or ()
     found = {TopicPartition(topic, int(partition)): Offset(int(offset)) for topic, partition, offset in rows}
     if max(found.values(), default=0) >= 2**63:
@@ -77,7 +80,10 @@ def _encode_epochs(entries: Iterable[EpochEntry]) -> bytes:
 
 
 def read_epochs(file_system: FileSystem, path: str) -> list[EpochEntry] | None:
-    """Returns None if there is no file. :raises CorruptFileError: it is torn, or its entries do not increase."""
+    """Returns None if there is no file.
+
+    :raises CorruptFileError: it is torn, or its entries do not increase.
+    """
     rows = _read_lines(file_system, path, _EPOCH_LINE)
     if rows is None:
         return None
@@ -147,7 +153,10 @@ def _encode_topic_id(topic_id: TopicId) -> bytes:
 
 
 def read_topic_id(file_system: FileSystem, folder: str) -> TopicId | None:
-    """Returns None if there is no file. :raises CorruptFileError: it is torn."""
+    """Returns None if there is no file.
+
+    :raises CorruptFileError: it is torn.
+    """
     path = f"{folder}/{PARTITION_METADATA}"
     try:
         version, topic_id = _decode_topic_id(read_small_file(file_system, path))

@@ -19,7 +19,10 @@ class LogChangedError(KafkaError):
 
 
 def position_of(log: PartitionLog, offset: int) -> int:
-    """Returns where the batch with `offset` begins in its segment. :raises KafkaStorageError: the disk failed."""
+    """Returns where the batch with `offset` begins in its segment.
+
+    :raises KafkaStorageError: the disk failed.
+    """
     try:
         segment, position, _ = log.internals.reader.locate(offset)
     except (OSError, CorruptFileError) as error:
@@ -46,7 +49,8 @@ def abort_markers(log: PartitionLog, start: int, end: int) -> list[AbortMarker]:
 async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
     """Returns the state of the producers at an offset of the log, from a snapshot and the batches after it.
 
-    :raises KafkaStorageError: the disk failed, or the batches are damaged. :raises LogChangedError: see there.
+    :raises KafkaStorageError: the disk failed, or the batches are damaged.
+    :raises LogChangedError: see there.
     """
     truncations = log.truncations
     try:

@@ -133,7 +133,10 @@ class LogDamage:
         return kind(self._storage.topic_partition, self._storage.directory, Offset(offset), reason)
 
     def check_outcomes(self, records: Buffer) -> None:
-        """For read_committed. :raises LogCorruptError: it is unknown whether a transaction in `records` was aborted."""
+        """For read_committed.
+
+        :raises LogCorruptError: it is unknown whether a transaction in `records` was aborted.
+        """
         end = _ANYWHERE if self.producers_unknown_from is not None else (self.aborts_unknown or (0, 0))[1]
         if end and any(header.is_transactional and header.base_offset < end for _, header in batches(records)):
             raise self.state_error(is_read=True)
@@ -327,7 +330,10 @@ class LogDamage:
     # -- the file
 
     def load(self, found: FoundDamage) -> None:
-        """Takes over what the loader has found, and what the last process knew. :raises OSError: the disk failed."""
+        """Takes over what the loader has found, and what the last process knew.
+
+        :raises OSError: the disk failed.
+        """
         if found.has_file and self._storage.file_system.status(self._path) is not None:
             self._read()
         self.lose_state(found.producers_unknown_from, found.aborts_unknown)
@@ -364,7 +370,10 @@ class LogDamage:
                 self.examine(offset)
 
     def save(self) -> None:
-        """Writes or removes the file, if it has changed. Blocks. :raises OSError: the disk failed."""
+        """Writes or removes the file, if it has changed. Blocks.
+
+        :raises OSError: the disk failed.
+        """
         self.any = self.any and (
             self.lacks_state or bool(self.differing) or any(each.damage for each in self._segments)
         )

@@ -153,7 +153,10 @@ class LogDigest:
 def _record_entries(
     records: bytes, header: RecordBatchHeader, is_aborted: bool, first_offset: int, end_offset: int
 ) -> Iterator[_Entry]:
-    """The entries of those records of a batch that are in the range. :raises CorruptRecordError: see `scan_records`."""
+    """The entries of those records of a batch that are in the range.
+
+    :raises CorruptRecordError: see `scan_records`.
+    """
     for start, end, delta, key, is_tombstone in scan_records(records, header.record_count):
         offset = header.base_offset + delta
         if not first_offset <= offset < end_offset:

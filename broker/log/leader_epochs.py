@@ -58,7 +58,10 @@ class LeaderEpochs:
         self.latest = self._cache.latest_epoch
 
     def replace(self, entries: Sequence[EpochEntry]) -> None:
-        """Takes these entries, which repaired batches have shown. :raises OSError: the disk failed."""
+        """Takes these entries, which repaired batches have shown.
+
+        :raises OSError: the disk failed.
+        """
         self._cache.clear()
         for entry in entries:
             self._cache.assign(*entry)
@@ -84,7 +87,10 @@ class LeaderEpochs:
         self.latest = None
 
     def verify(self) -> None:
-        """Reads the checkpoint again, and replaces it if it is damaged (rule 40). :raises OSError: the disk failed."""
+        """Reads the checkpoint again, and replaces it if it is damaged (rule 40).
+
+        :raises OSError: the disk failed.
+        """
         if self._is_owed:
             return
         try:

@@ -83,7 +83,10 @@ class LogReader:
         log_end_offset: int,
         large_bytes_max: int | None = None,
     ) -> Buffer:
-        """See `PartitionLog.view`; `offset` is in the log and below `end_offset`. :raises OSError: the disk failed."""
+        """See `PartitionLog.view`; `offset` is in the log and below `end_offset`.
+
+        :raises OSError: the disk failed.
+        """
         if self._damage.any:
             self._refuse_if_damaged(offset)
         try:
@@ -216,7 +219,8 @@ class LogReader:
         """Returns (segment, position, base offset) of the batch that holds `offset`, or of the next one after a gap.
         Rebuilds the index if it is wrong.
 
-        :raises LogCorruptError: `offset` is in a damaged range. :raises OSError: the disk failed.
+        :raises LogCorruptError: `offset` is in a damaged range.
+        :raises OSError: the disk failed.
         """
         for segment in self._segments.from_offset(offset):
             offset = max(offset, segment.base_offset)
@@ -280,7 +284,10 @@ class LogReader:
             self.rebuild_indexes(segment, str(error))
 
     def rebuild_indexes(self, segment: Segment, reason: str, *, was_damaged: bool = True) -> None:
-        """Makes both indexes again from the batches. :raises OSError: the disk failed."""
+        """Makes both indexes again from the batches.
+
+        :raises OSError: the disk failed.
+        """
         logger.warning("log_index_rebuilt partition=%s path=%s error=%s", self._topic_partition, segment.path, reason)
         segment.rebuild_indexes(self._state.has_gaps)
         if was_damaged:

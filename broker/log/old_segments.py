@@ -50,7 +50,10 @@ class OldSegments:
         self._names_unsynced = False
 
     def drop(self, count: int) -> None:
-        """Removes the first `count` segments from the log. :raises OSError: the disk failed; some may be left."""
+        """Removes the first `count` segments from the log.
+
+        :raises OSError: the disk failed; some may be left.
+        """
         self.settle()
         self._reader.forget_positions()
         for _ in range(count):
@@ -71,7 +74,7 @@ class OldSegments:
         Returns False, and changes nothing, if the log was changed meanwhile. Then the compacted segment is useless.
 
         :raises KafkaStorageError: the disk failed. If that happened half-way, the log has failed too; opening it again
-        completes the swap.
+            completes the swap.
         """
         if self._swap is not None or not self._segments.holds(old):
             return False
@@ -125,7 +128,10 @@ class OldSegments:
         self._storage.fail(reason)
 
     def settle(self) -> None:
-        """Completes a swap in progress, before another change of the log. :raises OSError: the disk failed."""
+        """Completes a swap in progress, before another change of the log.
+
+        :raises OSError: the disk failed.
+        """
         swap, self._swap = self._swap, None
         if swap is not None:
             try:
@@ -136,7 +142,10 @@ class OldSegments:
             self._names_unsynced = True
 
     def sync_names(self) -> None:
-        """Syncs the names of replaced segments, for a clean stop. :raises OSError: the disk failed."""
+        """Syncs the names of replaced segments, for a clean stop.
+
+        :raises OSError: the disk failed.
+        """
         self.settle()
         if self._names_unsynced:
             self._storage.file_system.sync_folder(self._storage.directory)

@@ -200,7 +200,7 @@ class PartitionLog:
         `is_own_state`: a coordinator writes it for a producer, so its sequence number means nothing.
 
         :raises OutOfOrderSequenceNumberError, InvalidProducerEpochError, InvalidRecordError, InvalidTxnStateError: see
-        `ProducerStates.check`.
+            `ProducerStates.check`.
         :raises RecordListTooLargeError: the batch is larger than a segment.
         :raises KafkaStorageError: the disk failed; nothing was appended.
         """
@@ -298,7 +298,7 @@ class PartitionLog:
         gap.
 
         :raises CorruptRecordError: a batch fails its checks, or does not begin where the log ends; nothing was
-        appended.
+            appended.
         :raises KafkaStorageError: the disk failed; a part of the batches may have been appended, each of them
             completely.
         """
@@ -398,7 +398,10 @@ class PartitionLog:
         raise self.storage.error(f"append to {segment.path} failed", error) from error
 
     def roll(self, now_ms: int) -> None:
-        """Begins a new segment now, unless the active one is empty. :raises KafkaStorageError: the disk failed."""
+        """Begins a new segment now, unless the active one is empty.
+
+        :raises KafkaStorageError: the disk failed.
+        """
         if self.segments.active.size:
             try:
                 self._reader.load_indexes(self.segments.active)
@@ -407,8 +410,9 @@ class PartitionLog:
                 raise self.storage.error("cannot begin a new segment", error) from error
 
     def begin_segment(self, base_offset: int, now_ms: int, *, to_delete: bool = False) -> Segment:
-        """Begins a new segment. `to_delete`: the old one is deleted next. :raises OSError: the disk failed; the old
-        segment stays active.
+        """Begins a new segment. `to_delete`: the old one is deleted next.
+
+        :raises OSError: the disk failed; the old segment stays active.
         """
         self.lost_files.restore_folder()
         if len(self.segments) == 1 and self.flusher.recovery_point <= self.segments.base_offset and not to_delete:
@@ -702,7 +706,10 @@ class PartitionLog:
         return self._old_segments.take_deleted_files() + self._snapshots.take_deleted_files()
 
     def restore_topic_id(self, topic_id: TopicId, *, is_presumed: bool = False) -> None:
-        """Gives the log the id that the cluster's metadata have. :raises KafkaStorageError: the disk failed."""
+        """Gives the log the id that the cluster's metadata have.
+
+        :raises KafkaStorageError: the disk failed.
+        """
         storage, stored = self.storage, self.state.stored
         doubt = max(stored.doubt, Doubt.PRESUMED_ID) if is_presumed else stored.doubt
         try:

@@ -26,8 +26,9 @@ class SegmentRoller:
     def roll(
         self, states: ProducerStates, base_offset: int, config: LogConfig, now_ms: int, *, to_delete: bool
     ) -> Segment:
-        """Returns the new active segment. `to_delete`: the old one is deleted next. :raises OSError: the disk failed;
-        the old segment stays active.
+        """Returns the new active segment. `to_delete`: the old one is deleted next.
+
+        :raises OSError: the disk failed; the old segment stays active.
         """
         return self._storage.pool.with_descriptor_retry(
             lambda: self._roll_once(states, base_offset, config, now_ms, to_delete)

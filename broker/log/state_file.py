@@ -81,7 +81,10 @@ class FoundState(NamedTuple):
 
 
 def read_state(file_system: FileSystem, directory: str) -> FoundState:
-    """Reads the state file in a log's folder. :raises OSError: the process lacks something, such as a descriptor."""
+    """Reads the state file in a log's folder.
+
+    :raises OSError: the process lacks something, such as a descriptor.
+    """
     try:
         descriptor = file_system.open(f"{directory}/{STATE_FILE}", read_only=True)
     except OSError as error:

@@ -107,7 +107,10 @@ class Summaries:
             logger.info("segment_summary_not_written path=%s error=%s", segment.path, error)
 
     def verify(self, segment: Segment) -> None:
-        """Reads a summary again, and replaces it if it is damaged or old. :raises OSError: the disk failed."""
+        """Reads a summary again, and replaces it if it is damaged or old.
+
+        :raises OSError: the disk failed.
+        """
         if segment.summary is not None:
             try:
                 if read_summary(self._storage.file_system, segment.summary_path) != segment.summary:

@@ -40,7 +40,10 @@ class ProducerIds:
         self._lock = asyncio.Lock()  # only one request for a block at a time, however many clients wait
 
     async def next_id(self) -> ProducerId:
-        """An id that no other producer has. :raises KafkaError: no new block could be allocated."""
+        """An id that no other producer has.
+
+        :raises KafkaError: no new block could be allocated.
+        """
         async with self._lock:
             if self._next >= self._end:
                 await self._take_block()

@@ -75,7 +75,10 @@ class IndexedBatch:
         return end - self._starts[place]
 
     def decode(self, place: int, record: Record) -> None:
-        """Fills in all but the topic and the partition. :raises InvalidRecordError: it cannot be decoded."""
+        """Fills in all but the topic and the partition.
+
+        :raises InvalidRecordError: it cannot be decoded.
+        """
         data, header = self._data, self._header
         record.offset = self.offset_at(place)
         try:

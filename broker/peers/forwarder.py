@@ -93,7 +93,10 @@ class Forwarder:
     async def ask_leader(
         self, topic: str, number: int, request: ForwardedRequest, timeout_ms: int
     ) -> ForwardedResponse:
-        """Repeats a request until the leader has answered. :raises KafkaError: it refuses, or the time is up."""
+        """Repeats a request until the leader has answered.
+
+        :raises KafkaError: it refuses, or the time is up.
+        """
         retries = Retries(timeout_ms)
         while True:
             self._routing.topic_with(topic, number)

@@ -65,7 +65,10 @@ def frames_of(messages: Iterable[bytes]) -> Iterator[ForwardingFrame]:
 
 
 async def read_messages(stream: Any) -> AsyncGenerator[bytes, None]:
-    """The messages of a stream, until it ends. :raises NetworkError: one is larger than any broker sends."""
+    """The messages of a stream, until it ends.
+
+    :raises NetworkError: one is larger than any broker sends.
+    """
     pieces = bytearray()
     while isinstance(frame := await stream.read(), ForwardingFrame):
         pieces += frame.piece

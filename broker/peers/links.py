@@ -27,7 +27,10 @@ class Link(Protocol):
     """A connection to one broker. The state that it keeps for this broker (`Held`) lasts as long as the link."""
 
     async def exchange(self, request: ForwardedRequest) -> ForwardedResponse:
-        """Cancelling it cancels the work, if that has not ended. :raises NetworkError: the outcome is unknown."""
+        """Cancelling it cancels the work, if that has not ended.
+
+        :raises NetworkError: the outcome is unknown.
+        """
 
     def tell(self, request: ForwardedRequest) -> None:
         """Sends a request that needs no response. It is lost if the link has ended."""
@@ -137,7 +140,10 @@ class Links:
         self._is_closed = False
 
     def to(self, broker_id: BrokerId) -> Link:
-        """A link that has not ended. :raises NetworkError: the broker is not registered, or this one stops."""
+        """A link that has not ended.
+
+        :raises NetworkError: the broker is not registered, or this one stops.
+        """
         if self._is_closed:
             raise NetworkError("the broker is stopping")
         if broker_id == self.broker_id:

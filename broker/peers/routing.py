@@ -45,7 +45,10 @@ class Retries(Backoff):
         return max(0, round((self._ends_s - self._now_s()) * 1000))
 
     async def pause_or_raise(self, error: KafkaError) -> None:
-        """Waits until the next attempt is due. :raises KafkaError: `error`, if it is permanent or time is up."""
+        """Waits until the next attempt is due.
+
+        :raises KafkaError: `error`, if it is permanent or time is up.
+        """
         if not error.retriable or self.left_ms <= 2 * self._pause_ms:
             raise error
         await self.pause()

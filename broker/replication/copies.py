@@ -110,7 +110,10 @@ def _append(partition: Partition, leader: LeaderReplica, request: CopyAppend) ->
 
 
 def _stamp(batches: bytearray, end_offset: int, leader_epoch: LeaderEpoch) -> list[RecordBatchHeader]:
-    """Checks the batches, and gives them this leader's epoch. :raises KafkaError: they must not be appended."""
+    """Checks the batches, and gives them this leader's epoch.
+
+    :raises KafkaError: they must not be appended.
+    """
     headers, position = [], 0
     while position < len(batches):
         try:

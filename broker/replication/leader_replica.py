@@ -439,7 +439,10 @@ class LeaderReplica:
         return False
 
     def advance_log_start_to(self, offset: Offset) -> None:
-        """Deletes the records below `offset`. :raises KafkaStorageError: the disk failed."""
+        """Deletes the records below `offset`.
+
+        :raises KafkaStorageError: the disk failed.
+        """
         if offset >= self._log.log_start_offset:
             self._log.state.due_ms = 0  # all that is gone was asked for now, whatever its age
         if self._log.advance_log_start_to(offset):

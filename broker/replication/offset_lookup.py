@@ -90,7 +90,10 @@ class OffsetLookup:
 def _list_offset(
     partition: Partition, timestamp: int, committed_only: bool, read_committed: bool, batches: BatchSearch
 ) -> ListOffsetOutcome:
-    """Looks up one offset. :raises UnsearchedBatch, Downloading: call this again when that is done."""
+    """Looks up one offset.
+
+    :raises UnsearchedBatch, Downloading: call this again when that is done.
+    """
     if timestamp == EARLIEST_TIMESTAMP:
         return _outcome(partition, None, partition.start_offset)
     if timestamp == EARLIEST_LOCAL_TIMESTAMP:

@@ -588,7 +588,10 @@ class Partitions:
             raise
 
     def _follow(self, partition: Partition, image: PartitionImage, log_level: int) -> None:
-        """Makes a replica follow. :raises KafkaStorageError: the log could not be emptied; this is retried later."""
+        """Makes a replica follow.
+
+        :raises KafkaStorageError: the log could not be emptied; this is retried later.
+        """
         try:
             if partition.follow(image, log_level):
                 self._fetch(partition)
@@ -601,7 +604,10 @@ class Partitions:
         self._roleless[topic_id_partition] = self.clock.monotonic_ms() + _RETRY_MS
 
     def _partition_for(self, local: LocalPartition) -> Partition:
-        """The replica, which is created if needed. :raises KafkaStorageError: its log cannot be created."""
+        """The replica, which is created if needed.
+
+        :raises KafkaStorageError: its log cannot be created.
+        """
         key = (local.partition.topic_id.bytes, local.partition.partition)
         partition = self.by_key.get(key)
         if partition is not None:

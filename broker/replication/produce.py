@@ -457,7 +457,10 @@ class Appender:
         prepared: PreparedBatch | None,
         guard: TransactionGuard | None = None,
     ) -> Appended | UnpreparedBatch:
-        """Appends one batch that had to wait. Called by `SlowAppends`. :raises UnjoinedBatch: see `_append`."""
+        """Appends one batch that had to wait. Called by `SlowAppends`.
+
+        :raises UnjoinedBatch: see `_append`.
+        """
         return self._append(request, acks, self._clock.monotonic_ms(), self._clock.wall_ms(), prepared, guard)
 
     def refuse(self, request: PartitionProduce, error: ErrorCode, message: str) -> ProduceOutcome:

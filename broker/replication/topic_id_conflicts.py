@@ -39,7 +39,10 @@ def has_wrong_topic_id(logs: LogDirs, key: TopicIdPartition, image: MetadataImag
 
 
 def correct_topic_id(logs: LogDirs, local: LocalPartition, image: MetadataImage, broker_id: BrokerId) -> None:
-    """Gives the replica's log its id back if that was damaged or lost. :raises KafkaStorageError: the disk failed."""
+    """Gives the replica's log its id back if that was damaged or lost.
+
+    :raises KafkaStorageError: the disk failed.
+    """
     name = TopicPartition(local.topic.name, local.partition.partition)
     key = logs.logs.key_of(name)
     if key is not None and key != local.topic_id_partition:

@@ -145,7 +145,10 @@ class ConnectionWatch:
                 self._log.info("grpc_connections_not_seen error=%s", error)
 
     async def open_peers(self) -> set[Address]:
-        """The addresses of all who are connected now. :raises OSError: no file descriptor is left for the search"""
+        """The addresses of all who are connected now.
+
+        :raises OSError: no file descriptor is left for the search
+        """
         if not self._addresses:
             return set()
         listener, time_slice, peers = await _all_local_addresses(self._addresses), TimeSlice(), set()
@@ -291,7 +294,10 @@ def _refuse(connection: _Connection, reason: str) -> None:
 
 
 def _resident_bytes() -> int:
-    """The memory of this process; on Linux without mapped files. :raises OSError: no file descriptor is left"""
+    """The memory of this process; on Linux without mapped files.
+
+    :raises OSError: no file descriptor is left
+    """
     if sys.platform == "linux":
         resident, shared = Path("/proc/self/statm").read_bytes().split()[1:3]
         return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
@@ -313,7 +319,10 @@ def _normal(address: Address) -> Address:
 
 
 def _socket_id(descriptor: int) -> SocketId | None:
-    """None if it is no socket. :raises OSError: it is closed, or has neither an inode nor a peer"""
+    """None if it is no socket.
+
+    :raises OSError: it is closed, or has neither an inode nor a peer
+    """
     status = os.fstat(descriptor)
     if not stat.S_ISSOCK(status.st_mode):
         return None
@@ -324,7 +333,10 @@ def _socket_id(descriptor: int) -> SocketId | None:
 
 
 def _as_socket(descriptor: int) -> socket.socket:
-    """Takes over the descriptor. :raises OSError: it is no socket"""
+    """Takes over the descriptor.
+
+    :raises OSError: it is no socket
+    """
     try:
         return socket.socket(fileno=descriptor)
     except OSError:
@@ -348,7 +360,10 @@ def _copy(descriptor: int, socket_id: SocketId) -> socket.socket:
 
 
 def _peer_at(descriptor: int, socket_id: SocketId, listener: frozenset[Address]) -> Address | None:
-    """The client's address, if the socket is a connection to the listener. :raises OSError: it is gone."""
+    """The client's address, if the socket is a connection to the listener.
+
+    :raises OSError: it is gone.
+    """
     with _copy(descriptor, socket_id) as each:
         if each.family not in (socket.AF_INET, socket.AF_INET6):
             return None
@@ -364,7 +379,10 @@ def _peer_at(descriptor: int, socket_id: SocketId, listener: frozenset[Address])
 
 
 def _has_hung_up(descriptor: int, socket_id: SocketId) -> bool:
-    """True if the client has closed its end. A busy gRPC closes ours only later. :raises OSError: it is gone."""
+    """True if the client has closed its end. A busy gRPC closes ours only later.
+
+    :raises OSError: it is gone.
+    """
     with suppress(BlockingIOError), _copy(descriptor, socket_id) as each:
         return not each.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
     return False

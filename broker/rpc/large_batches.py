@@ -24,7 +24,10 @@ ARRIVAL_SECONDS_MAX: Final = 60.0
 
 
 def size_of(request: ProduceRequest) -> int:
-    """The bytes of a request, with the pieces that are still to come. :raises InvalidRequestError: see `join`."""
+    """The bytes of a request, with the pieces that are still to come.
+
+    :raises InvalidRequestError: see `join`.
+    """
     return request.ByteSize() + (_missing_bytes(request) if request.is_incomplete else 0)
 
 

@@ -112,7 +112,10 @@ class GrpcLogins:
         return self.security.sasl is not None or self.security.tls is not None
 
     def client(self, context: Context) -> ClientIdentity:
-        """Returns the client of this call. :raises LoginError: the client has not logged in, or its login has ended"""
+        """Returns the client of this call.
+
+        :raises LoginError: the client has not logged in, or its login has ended
+        """
         return self._client(context)[0]
 
     def _client(self, context: Context) -> tuple[ClientIdentity, float | None]:

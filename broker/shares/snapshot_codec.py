@@ -52,7 +52,10 @@ def used_by(data: bytes, leader_epoch: int) -> bytes:
 
 
 def check_snapshot(data: bytes) -> bytes:
-    """Validates the bytes without decoding them, and returns them. :raises WireError: they are malformed."""
+    """Validates the bytes without decoding them, and returns them.
+
+    :raises WireError: they are malformed.
+    """
     if len(data) < _START.size or (len(data) - _START.size) % _RANGE.size not in (0, _TAIL.size):
         raise WireError(f"a snapshot of {len(data)} bytes")
     if max(data[_START.size + 16 :: _RANGE.size], default=0) >= len(_STATES):

@@ -66,7 +66,10 @@ def requests_for(
 async def answers_of(
     ask_broker: AskBroker, broker_id: BrokerId, request: ShareStateRequest, timeout_ms: int
 ) -> Sequence[SharePartitionResponse]:
-    """One for each partition of the request. :raises NetworkError: there are none, or the request was refused."""
+    """One for each partition of the request.
+
+    :raises NetworkError: there are none, or the request was refused.
+    """
     response = await ask_broker(broker_id, request, timeout_ms)
     if len(response.partitions) != len(request.partitions):
         raise NetworkError(response.problem or "the response is about other partitions")

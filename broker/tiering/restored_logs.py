@@ -109,7 +109,9 @@ class RestoredPartition:
 async def write_logs(
     store: Store, state: Round, partitions: Mapping[PartitionKey, RestoredPartition], leader_epoch: LeaderEpoch
 ) -> None:
-    """:raises UnreadableObjectError: the round is not complete. :raises KafkaError: the bucket or a disk has failed."""
+    """:raises UnreadableObjectError: the round is not complete.
+    :raises KafkaError: the bucket or a disk has failed.
+    """
 
     async def begin(partition: RestoredPartition) -> list[tuple[RestoredPartition, Block]]:
         with partition.named_in_errors():

@@ -49,7 +49,10 @@ class Sweeper:
         self._swept_ms = 0  # wall time of the last sweep that has listed everything
 
     async def sweep(self, last: LastRound) -> int:
-        """Returns how many objects it has deleted. :raises BucketError: try again."""
+        """Returns how many objects it has deleted.
+
+        :raises BucketError: try again.
+        """
         bucket, now_ms = self._bucket, self._clock.wall_ms()
         is_due = not 0 <= now_ms - self._swept_ms < min(_SWEEP_MS_MAX, self._retention_ms)
         if last.name == self._last and not is_due:
@@ -90,7 +93,10 @@ def kept_rounds(older: list[RoundName], last: RoundName, retention_ms: int, now_
 
 
 async def sweep(bucket: Bucket, horizon: MetadataImage) -> int:
-    """Deletes objects of partitions, and returns how many. :raises BucketError: try again."""
+    """Deletes objects of partitions, and returns how many.
+
+    :raises BucketError: try again.
+    """
     return await _delete_all(bucket, _unneeded(bucket, horizon))
 
 

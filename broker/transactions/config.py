@@ -95,7 +95,10 @@ class TransactionConfig:
 
     @classmethod
     def from_values(cls, values: ConfigValues) -> TransactionConfig:
-        """Reads these settings of a file. :raises KafkaConfigurationError: they contradict one another."""
+        """Reads these settings of a file.
+
+        :raises KafkaConfigurationError: they contradict one another.
+        """
         given = view(cls, values)
         replicas, min_isr = given.topic_replication_factor, given.topic_min_isr
         if replicas is not None and min_isr is not None and min_isr > replicas:

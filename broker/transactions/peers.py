@@ -32,12 +32,18 @@ class Peers(Protocol):
     async def check_partitions(
         self, broker_id: BrokerId, question: VerificationRequest, timeout_ms: int
     ) -> Sequence[ErrorCode]:
-        """Asks the coordinator. :raises NetworkError: it is unknown whether the request arrived."""
+        """Asks the coordinator.
+
+        :raises NetworkError: it is unknown whether the request arrived.
+        """
 
     async def write_markers(
         self, broker_id: BrokerId, transactions: Sequence[EndedTransaction], timeout_ms: int
     ) -> Sequence[ErrorCode]:
-        """Tells the leader. :raises NetworkError: it is unknown whether the markers were written."""
+        """Tells the leader.
+
+        :raises NetworkError: it is unknown whether the markers were written.
+        """
 
     def tell_added(
         self, broker_id: BrokerId, added: AddedPartition, partitions: Sequence[TransactionPartition]
@@ -83,7 +89,10 @@ class GrpcPeers:
     async def _ask(
         self, broker_id: BrokerId, request: ForwardedRequest, partition_count: int, timeout_ms: int
     ) -> Sequence[ErrorCode]:
-        """Returns one error code for each partition. :raises NetworkError: the request failed or was refused."""
+        """Returns one error code for each partition.
+
+        :raises NetworkError: the request failed or was refused.
+        """
         try:
             codes = (await ask(self._links.to(broker_id), request, timeout_ms)).error_codes
         except KafkaError as error:

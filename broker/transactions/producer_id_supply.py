@@ -35,7 +35,10 @@ class ProducerIdSupply:
 
     @asynccontextmanager
     async def reserved(self) -> AsyncIterator[None]:
-        """Sees to it that there is an id for everybody who is in here. :raises KafkaError: no controller gave any."""
+        """Sees to it that there is an id for everybody who is in here.
+
+        :raises KafkaError: no controller gave any.
+        """
         self._reserved_count += 1
         try:
             while len(self._ids) < self._reserved_count:

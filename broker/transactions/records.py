@@ -103,13 +103,19 @@ def _tags(metadata: TransactionMetadata) -> list[bytes]:
 
 
 def parse_transactional_id(key: bytes) -> str | None:
-    """The id in a key; None if the key is of a newer version. :raises WireError: the bytes are not such a key."""
+    """The id in a key; None if the key is of a newer version.
+
+    :raises WireError: the bytes are not such a key.
+    """
     reader = WireReader(key)
     return reader.string() if reader.int16() == _KEY_VERSION else None
 
 
 def parse_metadata(value: bytes) -> TransactionMetadata | None:
-    """A value; None if it is of a newer version. :raises WireError: the bytes are not what the version says."""
+    """A value; None if it is of a newer version.
+
+    :raises WireError: the bytes are not what the version says.
+    """
     reader = WireReader(value, elements_max=len(value))  # a transaction may have any number of partitions
     version = reader.int16()
     if version > _VALUE_VERSION:

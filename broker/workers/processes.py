@@ -64,7 +64,10 @@ class Workers:
         return not self._starting
 
     def start(self) -> None:
-        """Starts the processes. :raises OSError: the system refuses one"""
+        """Starts the processes.
+
+        :raises OSError: the system refuses one
+        """
         loop = asyncio.get_running_loop()
         level = logging.getLevelName(logging.getLogger().level)
         for worker_id in self._ids:

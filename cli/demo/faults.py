@@ -72,7 +72,10 @@ class FaultScript:
         self.outcomes: list[FaultOutcome] = []
 
     def run(self) -> None:
-        """Runs all faults. :raises WaitTimeoutError: the cluster did not recover from one"""
+        """Runs all faults.
+
+        :raises WaitTimeoutError: the cluster did not recover from one
+        """
         self._pause(WARM_UP_SECONDS)
         for fault in (self._kill_leader, self._kill_active_controller, self._stop_follower, self._flip_bit):
             fault()

@@ -130,7 +130,10 @@ class LoadProducer:
         self.sent = 0
 
     def run(self, bootstrap_servers: str, topic: str) -> None:
-        """Runs until all records were sent and their results are known. :raises KafkaError: the producer has failed"""
+        """Runs until all records were sent and their results are known.
+
+        :raises KafkaError: the producer has failed
+        """
         with Producer(
             bootstrap_servers=bootstrap_servers, acks="all", linger_ms=5, batch_size=65536, delivery_timeout_ms=60_000
         ) as producer:

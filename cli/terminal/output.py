@@ -114,7 +114,10 @@ def describe_os_error(error: OSError) -> str:
 
 
 def fail(message: str, *, code: int = 1) -> None:
-    """Prints the message on standard error and ends the command. :raises typer.Exit: always"""
+    """Prints the message on standard error and ends the command.
+
+    :raises typer.Exit: always
+    """
     say(f"klamm: {message}", sys.stderr)
     raise typer.Exit(code)
 
@@ -164,7 +167,10 @@ def _broken(line: str, width: int) -> str:
 
 @contextmanager
 def connected_admin(bootstrap_servers: str | None) -> Iterator[Admin]:
-    """An admin client. :raises NodeNotReadyError: no broker answers; at once, not after a timeout"""
+    """An admin client.
+
+    :raises NodeNotReadyError: no broker answers; at once, not after a timeout
+    """
     admin, _ = _connect(bootstrap_servers)
     with admin:
         yield admin
@@ -235,7 +241,10 @@ def suggesting(names: Iterable[str], known: Callable[[], Iterable[str]]) -> Iter
 
 
 def parse_pairs(pairs: Sequence[str], option: str) -> list[tuple[str, str]]:
-    """Reads "KEY=VALUE" texts. :raises typer.BadParameter: one has another form"""
+    """Reads "KEY=VALUE" texts.
+
+    :raises typer.BadParameter: one has another form
+    """
     found = []
     for pair in pairs:
         key, separator, value = pair.partition("=")

@@ -127,7 +127,10 @@ class AsyncAdmin(
         return [_created(topic) for topic in response.result.topics]
 
     async def delete_topics(self, topics: Iterable[str], timeout_ms: int | None = None) -> None:
-        """Deletes topics and all their records. :raises UnknownTopicOrPartitionError: a topic does not exist"""
+        """Deletes topics and all their records.
+
+        :raises UnknownTopicOrPartitionError: a topic does not exist
+        """
         command = cmd.DeleteTopicsCommand(topics=[cmd.TopicReference(name=name) for name in topics])
         response = await self._call("DeleteTopics", pb.DeleteTopicsRequest(command=command), timeout_ms)
         _raise_first((topic.name, topic) for topic in response.result.topics)

@@ -85,7 +85,10 @@ class AsyncGroupAdmin:
         )
 
     async def describe_consumer_groups(self, group_ids: Iterable[str]) -> dict[str, GroupDescription]:
-        """Returns groups and their members. :raises GroupIdNotFoundError: a group does not exist"""
+        """Returns groups and their members.
+
+        :raises GroupIdNotFoundError: a group does not exist
+        """
         limit = asyncio.Semaphore(_AT_ONCE_MAX)
 
         async def describe(group_id: str) -> GroupDescription:

@@ -177,7 +177,10 @@ async def _ensure(
 
 
 async def _topics_of(admin: AsyncQueueAdmin, name: str) -> set[str]:
-    """The topics in which a share group has start offsets. :raises GroupIdNotFoundError: it is of another type"""
+    """The topics in which a share group has start offsets.
+
+    :raises GroupIdNotFoundError: it is of another type
+    """
     try:
         group = (await admin.describe_consumer_groups([name]))[name]
     except GroupIdNotFoundError:

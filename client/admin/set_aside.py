@@ -77,7 +77,10 @@ class AsyncSetAsideAdmin:
         return SetAsideChunk(response.segment, response.data, following)
 
     async def drop_set_aside(self, entry: SetAsideInfo) -> None:
-        """Permanently deletes records that were set aside. :raises ResourceNotFoundError: they were dropped before"""
+        """Permanently deletes records that were set aside.
+
+        :raises ResourceNotFoundError: they were dropped before
+        """
         await self._call("DropSetAside", pb.DropSetAsideRequest(reference=_reference(entry)), None, entry.broker_id)
 
 

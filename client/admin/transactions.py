@@ -87,7 +87,10 @@ class AsyncTransactionAdmin:
         )
 
     async def describe_transactions(self, transactional_ids: Iterable[str]) -> dict[str, TransactionDescription]:
-        """Returns state, producer and partitions. :raises TransactionalIdNotFoundError: an id does not exist"""
+        """Returns state, producer and partitions.
+
+        :raises TransactionalIdNotFoundError: an id does not exist
+        """
         limit = asyncio.Semaphore(_AT_ONCE_MAX)
 
         async def describe(name: str) -> TransactionDescription:

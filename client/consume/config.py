@@ -63,7 +63,10 @@ class ConsumerConfig(CommonConfig):
 
 
 def consumer_config(arguments: Mapping[str, Any]) -> ConsumerConfig:
-    """Checks the arguments of a consumer. :raises KafkaConfigurationError: names the argument that is not valid"""
+    """Checks the arguments of a consumer.
+
+    :raises KafkaConfigurationError: names the argument that is not valid
+    """
     values = common_values("Consumer", ConsumerArguments, arguments)
     _check_group(values)
     for name in ("fetch_max_bytes", "max_partition_fetch_bytes"):

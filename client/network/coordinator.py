@@ -66,7 +66,10 @@ class CoordinatorClient:
         await end_tasks(self._finding)
 
     async def find(self) -> None:
-        """Returns when the coordinator is known. :raises KafkaError: there is currently none"""
+        """Returns when the coordinator is known.
+
+        :raises KafkaError: there is currently none
+        """
         if self._address is None:
             await self._find()
 

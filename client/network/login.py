@@ -142,7 +142,10 @@ class LoggedInStub:
         return call
 
     async def _log_in(self, ends_at: float | None, refused: Metadata | None = None) -> Metadata:
-        """One login at a time. :raises RequestTimedOutError: it takes longer than the call may"""
+        """One login at a time.
+
+        :raises RequestTimedOutError: it takes longer than the call may
+        """
         if self._login.is_good(refused):
             return self._login.metadata
         try:

@@ -28,7 +28,10 @@ async def describe_quorum_async(address: str, timeout_ms: float = 2000) -> Quoru
 
 
 async def ask_controller(address: str, timeout_ms: float) -> DescribeQuorumResponse:
-    """Returns the response as it came. :raises KafkaError: see `describe_quorum`"""
+    """Returns the response as it came.
+
+    :raises KafkaError: see `describe_quorum`
+    """
     from ...proto.controller_pb2 import DescribeQuorumRequest
     from ...proto.controller_pb2_grpc import ControllerStub
     from ...transport.channels import client_channel

@@ -102,7 +102,10 @@ class Channels:
         return math.inf if self._login is None else self._login.renew_at_s
 
     async def new_token(self, address: BrokerAddress, timeout_ms: float) -> str:
-        """Logs in again at this broker. Only for a client that `logs_in`. :raises KafkaError: that has failed"""
+        """Logs in again at this broker. Only for a client that `logs_in`.
+
+        :raises KafkaError: that has failed
+        """
         assert self._login is not None
         self._login.make_due()
         await call(self.stub(address).GetMetadata, MetadataRequest(), timeout_ms)
@@ -145,7 +148,10 @@ class Channels:
 
 
 async def call(method: Callable[..., Awaitable[Response]], request: Any, timeout_ms: float) -> Response:
-    """Makes a unary call. :raises KafkaError: the translated error"""
+    """Makes a unary call.
+
+    :raises KafkaError: the translated error
+    """
     timeout_s = max(0.001, timeout_ms / 1000)
     try:
         if not is_wall_time_faked():

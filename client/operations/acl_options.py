@@ -151,7 +151,10 @@ def filters(
 
 
 def check_new(new: Sequence[AccessControlEntry]) -> None:
-    """Checks ACLs before they are created. :raises AclOptionError: one could never match as intended"""
+    """Checks ACLs before they are created.
+
+    :raises AclOptionError: one could never match as intended
+    """
     if any(entry.pattern_type not in (PatternType.LITERAL, PatternType.PREFIXED) for entry in new):
         raise AclOptionError("--resource-pattern-type: new ACLs are literal or prefixed")
     mistake = next(filter(None, (entry.mistake() for entry in new)), None)

@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 
 
 def find_broker(brokers: Sequence[BrokerInfo], broker_id: int) -> BrokerInfo:
-    """Returns the broker with this id. :raises BrokerIdNotRegisteredError: there is none"""
+    """Returns the broker with this id.
+
+    :raises BrokerIdNotRegisteredError: there is none
+    """
     for broker in brokers:
         if broker.broker_id == broker_id:
             return broker

@@ -47,7 +47,10 @@ class MovePlan:
 
 
 def plan_assignment(admin: Admin, assignment: Assignment) -> MovePlan:
-    """Plans exactly this assignment. :raises UnknownTopicOrPartitionError: one of its partitions does not exist"""
+    """Plans exactly this assignment.
+
+    :raises UnknownTopicOrPartitionError: one of its partitions does not exist
+    """
     cluster = _Snapshot(admin)
     named: dict[str, set[int]] = {}
     for topic, number in assignment:

@@ -73,7 +73,10 @@ def cancel_moves(admin: Admin, scope: Scope | None = None) -> list[TopicPartitio
 def _take_finished(
     plan: MovePlan, begun: dict[TopicPartition, bool], known: Mapping[TopicPartition, PartitionInfo]
 ) -> list[TopicPartition]:
-    """Removes the finished moves from `begun` and returns them. :raises KafkaError: one was cancelled"""
+    """Removes the finished moves from `begun` and returns them.
+
+    :raises KafkaError: one was cancelled
+    """
     finished = []
     for name in [*begun]:
         partition = known.get(name)

@@ -105,7 +105,10 @@ def reset_start_offsets(
 def new_offsets(
     admin: Admin, partitions: Collection[TopicPartition], old: Mapping[TopicPartition, int], reset: OffsetReset
 ) -> dict[TopicPartition, int]:
-    """Sorted by partition. :raises UnknownTopicOrPartitionError: a partition does not exist, or has no leader"""
+    """Sorted by partition.
+
+    :raises UnknownTopicOrPartitionError: a partition does not exist, or has no leader
+    """
     offsets = offsets_by_time(admin, partitions, reset.timestamps)
     found = {name: reset.new_offset(name, old.get(name), each) for name, each in sorted(offsets.items())}
     new = {name: offset for name, offset in found.items() if offset is not None}

@@ -66,7 +66,10 @@ def queue_settings(admin: Admin, group_id: str) -> dict[str, str]:
 
 
 def find_queue(admin: Admin, group_id: str) -> GroupDescription | None:
-    """Returns None if there is no such group. :raises GroupIdNotFoundError: it is of another type"""
+    """Returns None if there is no such group.
+
+    :raises GroupIdNotFoundError: it is of another type
+    """
     try:
         if admin.describe_consumer_groups([group_id])[group_id].state == "Dead":
             return None

@@ -30,7 +30,10 @@ _POLL_RECORDS_MAX: Final = 5000
 
 
 def topic_pattern(expressions: Sequence[str]) -> re.Pattern[str]:
-    """Matches the names that one of the regular expressions matches as a whole. :raises ValueError: one is not valid"""
+    """Matches the names that one of the regular expressions matches as a whole.
+
+    :raises ValueError: one is not valid
+    """
     try:
         return re.compile("|".join(rf"(?:{re.compile(each).pattern})\Z" for each in expressions))
     except re.error as error:
@@ -38,7 +41,10 @@ def topic_pattern(expressions: Sequence[str]) -> re.Pattern[str]:
 
 
 def matching_topics(admin: Admin, pattern: re.Pattern[str]) -> list[str]:
-    """Returns the matching topics, apart from internal ones. :raises UnknownTopicOrPartitionError: there is none"""
+    """Returns the matching topics, apart from internal ones.
+
+    :raises UnknownTopicOrPartitionError: there is none
+    """
     names = (topic.name for topic in admin.describe_topics() if not topic.is_internal)
     if found := sorted(filter(pattern.match, names)):
         return found
@@ -46,7 +52,10 @@ def matching_topics(admin: Admin, pattern: re.Pattern[str]) -> list[str]:
 
 
 def partitions_of(consumer: Consumer, topics: Sequence[str], numbers: Collection[int]) -> list[TopicPartition]:
-    """Returns these partitions of each topic, or all. :raises KafkaError: a topic or a partition does not exist"""
+    """Returns these partitions of each topic, or all.
+
+    :raises KafkaError: a topic or a partition does not exist
+    """
     found = []
     for topic in dict.fromkeys(topics):
         known = consumer.partitions_for_topic(topic)

@@ -43,7 +43,10 @@ class RecordRange(NamedTuple):
 
 
 def parse_offset_range(text: str, now_ms: int) -> RecordRange:
-    """Reads "FROM", "FROM:TO" or ":TO", or "@" and a range of times. :raises ValueError: it has another form"""
+    """Reads "FROM", "FROM:TO" or ":TO", or "@" and a range of times.
+
+    :raises ValueError: it has another form
+    """
     if text.startswith("@"):
         return parse_time_range(text[1:], now_ms)
     first, _, last = text.partition(":")

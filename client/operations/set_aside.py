@@ -44,7 +44,10 @@ def name_of(entry: SetAsideInfo) -> str:
 
 
 def find_set_aside(entries: Sequence[SetAsideInfo], name: str) -> SetAsideInfo:
-    """Returns the entry with this name; see `name_of`. :raises ResourceNotFoundError: there is not exactly one"""
+    """Returns the entry with this name; see `name_of`.
+
+    :raises ResourceNotFoundError: there is not exactly one
+    """
     found = [each for each in entries if name in (name_of(each), f"{each.broker_id}:{each.id}")]
     if len(found) != 1:
         raise ResourceNotFoundError(

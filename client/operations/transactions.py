@@ -29,7 +29,10 @@ def records_waiting(entry: OpenTransaction) -> int:
 
 
 def hanging_transaction(found: Iterable[OpenTransaction], where: TopicPartition, producer_id: int) -> OpenTransaction:
-    """Returns the producer's transaction in a partition. :raises KafkaError: it has none there that is known to hang"""
+    """Returns the producer's transaction in a partition.
+
+    :raises KafkaError: it has none there that is known to hang
+    """
     entry = next(
         (each for each in found if (each.topic_partition, each.producer.producer_id) == (where, producer_id)), None
     )

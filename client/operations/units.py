@@ -65,7 +65,10 @@ def parse_duration_ms(text: str) -> int:
 
 
 def parse_iso_duration_ms(text: str) -> int:
-    """Reads a duration of ISO 8601, such as "PT1H30M". :raises ValueError: it has another form"""
+    """Reads a duration of ISO 8601, such as "PT1H30M".
+
+    :raises ValueError: it has another form
+    """
     found = _ISO_DURATION.fullmatch(text.replace(",", "."))
     if found is None or not any(found.groups()):
         raise ValueError(f"{text!r} must be a duration such as PT1H30M")
@@ -74,7 +77,10 @@ def parse_iso_duration_ms(text: str) -> int:
 
 
 def parse_size_bytes(text: str) -> int:
-    """Reads "512", "50MB" or "1.5 GiB", and rounds down to whole bytes. :raises ValueError: it has another form"""
+    """Reads "512", "50MB" or "1.5 GiB", and rounds down to whole bytes.
+
+    :raises ValueError: it has another form
+    """
     found = re.fullmatch(rf"({_NUMBER}) ?([a-z]*)", text.lower())
     if found is None or found[2] not in _SIZE_UNITS:
         raise ValueError(f"{text!r} must be a size such as 512kB, 100MB or 1GiB")

@@ -44,7 +44,10 @@ class ProducerConfig(CommonConfig):
 
 
 def producer_config(arguments: Mapping[str, Any]) -> ProducerConfig:
-    """Checks the arguments of a producer. :raises KafkaConfigurationError: names the argument that is not valid"""
+    """Checks the arguments of a producer.
+
+    :raises KafkaConfigurationError: names the argument that is not valid
+    """
     values = common_values("Producer", ProducerArguments, arguments)
     max_batch_size = values.pop("max_batch_size")
     if max_batch_size is not None:

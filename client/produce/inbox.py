@@ -21,7 +21,10 @@ _PAUSE_S: Final = 0.1
 def to_inbox(
     topic: str, headers: Headers | None, partition: int | None, delay: float | timedelta | None, at: datetime | None
 ) -> tuple[str, Headers, int]:
-    """The topic, the headers and the partition to send with. :raises KafkaError: the arguments are not valid"""
+    """The topic, the headers and the partition to send with.
+
+    :raises KafkaError: the arguments are not valid
+    """
     if partition is not None or (delay is not None and at is not None):
         raise IllegalArgumentError(
             "give only one of delay, at and partition: the key of a delayed record chooses its partition"

@@ -421,7 +421,10 @@ class ProducerCore:
             self._cache.forget_errors(but_of=watched)
 
     async def wait_for_memory(self, timeout_ms: float) -> None:
-        """Returns when some memory is free. :raises KafkaTimeoutError: it took too long"""
+        """Returns when some memory is free.
+
+        :raises KafkaTimeoutError: it took too long
+        """
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 while self.memory_is_full and not self.closed:

@@ -36,7 +36,10 @@ class ShareConsumerConfig(CommonConfig):
 
 
 def share_consumer_config(arguments: Mapping[str, Any]) -> ShareConsumerConfig:
-    """Checks the arguments of a share consumer. :raises KafkaConfigurationError: names the one that is not valid"""
+    """Checks the arguments of a share consumer.
+
+    :raises KafkaConfigurationError: names the one that is not valid
+    """
     if "auto_offset_reset" in arguments:
         raise KafkaConfigurationError("auto_offset_reset: set the group's share.auto.offset.reset instead")
     values = common_values("ShareConsumer", ShareConsumerArguments, arguments)

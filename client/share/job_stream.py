@@ -55,7 +55,10 @@ class JobStream:
         return stream
 
     async def log_in_again(self, channels: Channels, timeout_ms: float) -> None:
-        """Keeps the stream and its locks beyond the end of its login. :raises KafkaError: the login has failed"""
+        """Keeps the stream and its locks beyond the end of its login.
+
+        :raises KafkaError: the login has failed
+        """
         self.send(pb.TakeJobsRequest(login_token=await channels.new_token(self.address, timeout_ms)))
         self.log_in_at_s = _next_login_s(channels)
 

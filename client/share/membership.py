@@ -88,7 +88,10 @@ class Membership:
         await self._cluster.close()
 
     async def resume(self, ended: JobStream, error: KafkaError, held: Sequence[pb.Job]) -> JobStream:
-        """Opens a stream that has the locks of these jobs, even after `leave`. :raises KafkaError: like `subscribe`"""
+        """Opens a stream that has the locks of these jobs, even after `leave`.
+
+        :raises KafkaError: like `subscribe`
+        """
         if _is_refusal(error):
             raise error
         self._failed.add(ended.address)

@@ -59,7 +59,10 @@ class ShareRuntime:
         self._closing: asyncio.Task[None] | None = None
 
     def take(self, taker: Taker) -> Delivery | None:
-        """Like `ShareCore.take`. :raises KafkaError: the brokers no longer let the consumer join"""
+        """Like `ShareCore.take`.
+
+        :raises KafkaError: the brokers no longer let the consumer join
+        """
         with self._lock:
             refusal, self._refusal = self._refusal, None
             if refusal is not None:

@@ -251,7 +251,10 @@ def user_of(path: str) -> str:
 
 
 def read_file(file_system: FileSystem, path: str) -> bytes:
-    """Returns the whole file. :raises FileNotFoundError: there is none."""
+    """Returns the whole file.
+
+    :raises FileNotFoundError: there is none.
+    """
     descriptor = file_system.open(path, read_only=True)
     try:
         parts = []
@@ -308,7 +311,10 @@ def overwrite_small_file(file_system: FileSystem, path: str, data: bytes) -> boo
 
 
 def sync_file(file_system: FileSystem, path: str) -> None:
-    """Returns once the file's content is on disk. :raises FileNotFoundError: there is none."""
+    """Returns once the file's content is on disk.
+
+    :raises FileNotFoundError: there is none.
+    """
     descriptor = file_system.open(path)
     try:
         file_system.sync(descriptor)

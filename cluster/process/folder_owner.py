@@ -42,7 +42,10 @@ class Files(Protocol):
 
 
 def parse_meta_properties(text: str) -> dict[str, str]:
-    """Returns the lines of the file by key, without comments. :raises ValueError: a line has no value."""
+    """Returns the lines of the file by key, without comments.
+
+    :raises ValueError: a line has no value.
+    """
     lines = (line.strip() for line in text.splitlines())
     entries = [line.partition("=") for line in lines if line and not line.startswith("#")]
     if not all(sign for _, sign, _ in entries):

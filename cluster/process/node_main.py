@@ -60,7 +60,10 @@ class Node(Monitored, Protocol):
         """Ends `wait_for_stop`."""
 
     async def wait_for_stop(self) -> None:
-        """Returns when a stop was asked for. :raises Exception: the failure that ended the node's work."""
+        """Returns when a stop was asked for.
+
+        :raises Exception: the failure that ended the node's work.
+        """
 
     async def stop(self) -> None:
         """Stops in order, also after a start that failed half-way."""

@@ -41,7 +41,10 @@ class LoginModule:
 
 
 def parse_modules(text: str) -> tuple[LoginModule, ...]:
-    """The entries of a setting. :raises ValueError: it has another form"""
+    """The entries of a setting.
+
+    :raises ValueError: it has another form
+    """
     tokens = _tokens(text)
     modules = []
     while tokens:
@@ -50,7 +53,10 @@ def parse_modules(text: str) -> tuple[LoginModule, ...]:
 
 
 def parse_sections(text: str) -> dict[str, tuple[LoginModule, ...]]:
-    """The entries of a file by the names of its sections. :raises ValueError: it has another form"""
+    """The entries of a file by the names of its sections.
+
+    :raises ValueError: it has another form
+    """
     tokens = _tokens(text)
     sections = {}
     while tokens:

@@ -43,7 +43,10 @@ DEFAULT_RULES: Final = (PrincipalRule(),)
 
 
 def parse_principal_rules(text: str) -> tuple[PrincipalRule, ...]:
-    """Reads the setting. :raises ValueError: a rule is not valid"""
+    """Reads the setting.
+
+    :raises ValueError: a rule is not valid
+    """
     rules: list[PrincipalRule] = []
     position = 0
     while position < len(text.rstrip()):

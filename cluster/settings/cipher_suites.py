@@ -28,7 +28,10 @@ class CipherSuites:
 
     @classmethod
     def parse(cls, text: str) -> CipherSuites:
-        """Reads Java's names, or OpenSSL's. :raises ValueError: OpenSSL knows none of them"""
+        """Reads Java's names, or OpenSSL's.
+
+        :raises ValueError: OpenSSL knows none of them
+        """
         names = {name.strip() for name in text.split(",") if name.strip()}
         older = {name: _openssl_name(name) for name in sorted(names - _OF_TLS_1_3)}
         suites = cls(

@@ -10,12 +10,18 @@ from .node_config import parse_properties
 
 
 def read_properties(path: Path, errors: ConfigErrors | None = None) -> dict[str, str]:
-    """Reads a file with `parse_properties`. :raises KafkaConfigurationError: it cannot be read, or is not valid"""
+    """Reads a file with `parse_properties`.
+
+    :raises KafkaConfigurationError: it cannot be read, or is not valid
+    """
     return parse_properties(read_text(path), errors)
 
 
 def read_text(path: Path) -> str:
-    """Reads UTF-8, or else Latin-1, which Java assumes. :raises KafkaConfigurationError: the file cannot be read"""
+    """Reads UTF-8, or else Latin-1, which Java assumes.
+
+    :raises KafkaConfigurationError: the file cannot be read
+    """
     try:
         data = path.read_bytes()
     except (OSError, ValueError) as error:

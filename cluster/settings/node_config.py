@@ -79,7 +79,10 @@ class ConfigValues:
         self._given = given
 
     def __getitem__(self, key: NodeConfigKey[T]) -> T:
-        """The value of a key that the definition declares. :raises AlreadyReportedError: its value is not valid"""
+        """The value of a key that the definition declares.
+
+        :raises AlreadyReportedError: its value is not valid
+        """
         if key.name not in self._values:
             raise AlreadyReportedError(f"{key.name} is not valid")
         value: T = self._values[key.name]
@@ -130,7 +133,10 @@ class ConfigDefinition:
         return ConfigValues(values, frozenset(properties))
 
     def check_names(self, properties: Mapping[str, str]) -> None:
-        """Refuses unknown keys. :raises KafkaConfigurationError: lists all of them, with what to write instead."""
+        """Refuses unknown keys.
+
+        :raises KafkaConfigurationError: lists all of them, with what to write instead.
+        """
         unknown = [name for name in properties if not self.knows(name)]
         if unknown:
             raise KafkaConfigurationError(f"unknown keys: {with_nearest_names(unknown, self.keys)}")
@@ -199,7 +205,10 @@ def without_process_roles(properties: Mapping[str, str], program: str) -> dict[s
 
 
 def program_of(process_roles: str) -> str:
-    """The package that runs a node with this `process.roles`. :raises KafkaConfigurationError: it is not valid"""
+    """The package that runs a node with this `process.roles`.
+
+    :raises KafkaConfigurationError: it is not valid
+    """
     program = _PROGRAMS.get(frozenset(role.strip() for role in process_roles.split(",")))
     if program is None:
         what = f"process.roles={process_roles}:" if process_roles else "process.roles is missing; it"

@@ -79,7 +79,10 @@ def keys_of(config: type) -> tuple[NodeConfigKey[Any], ...]:
 
 
 def key_of(config: type, field_name: str) -> NodeConfigKey[Any]:
-    """The key of one field, for code that needs its name. :raises KeyError: the field is not a setting"""
+    """The key of one field, for code that needs its name.
+
+    :raises KeyError: the field is not a setting
+    """
     key: NodeConfigKey[Any] = _field(config, field_name).metadata[_KEY]
     return key
 

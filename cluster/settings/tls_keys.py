@@ -239,7 +239,10 @@ def _remarks(values: ConfigValues) -> tuple[str, ...]:
 
 
 def tls_files(values: ConfigValues) -> TlsFiles:
-    """Where the stores are, if anywhere. :raises KafkaConfigurationError: settings contradict each other"""
+    """Where the stores are, if anywhere.
+
+    :raises KafkaConfigurationError: settings contradict each other
+    """
     given = view(TlsStoreConfig, values)
     return TlsFiles(
         _sources(values, "key_store_location", "key", "certificate_chain"),

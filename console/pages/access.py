@@ -54,7 +54,10 @@ async def page(request: Request) -> Response:
 
 
 def _entry(form: FormData) -> AccessControlEntry:
-    """The ACL that a form describes. :raises ValueError, KeyError: something is missing, or not known"""
+    """The ACL that a form describes.
+
+    :raises ValueError, KeyError: something is missing, or not known
+    """
     resource_type = ResourceType[text_of(form, "resource_type")]
     return AccessControlEntry(
         resource_type=resource_type,

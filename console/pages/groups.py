@@ -32,7 +32,10 @@ async def listing(request: Request) -> Response:
 
 
 def parse_reset(query: Mapping[str, str]) -> OffsetReset | None:
-    """Reads the form "Reset offsets". None if it was not sent. :raises ValueError: a field is not valid"""
+    """Reads the form "Reset offsets". None if it was not sent.
+
+    :raises ValueError: a field is not valid
+    """
     at = query.get("at", "").strip()
     match query.get("to", ""):
         case "":

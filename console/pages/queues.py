@@ -92,7 +92,10 @@ async def queue_page(request: Request) -> Response:
 
 
 async def _dead_letters(request: Request, group_id: str, topic: str, scanned: Scanned) -> list[ShownRecord]:
-    """The newest first. :raises KafkaError: the topic is missing, or the visitor may not read it"""
+    """The newest first.
+
+    :raises KafkaError: the topic is missing, or the visitor may not read it
+    """
     admit_reader(request)
     workspace, without = visit_of(request).workspace, await unreadable_partitions(request, topic)
     query = Query(topic, without=without, limit=LETTERS_MAX, header=(dead_letter_headers.GROUP, group_id))

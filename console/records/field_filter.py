@@ -54,7 +54,10 @@ class Condition:
 
 
 def parse_filter(text: str) -> tuple[Condition, ...]:
-    """The conditions that must all hold. :raises ValueError: the text has another form, or is too long"""
+    """The conditions that must all hold.
+
+    :raises ValueError: the text has another form, or is too long
+    """
     text, position, conditions = text.strip(), 0, list[Condition]()
     if len(text) > LENGTH_MAX:
         raise ValueError(f"A filter may have {LENGTH_MAX} characters.")

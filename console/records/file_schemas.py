@@ -27,7 +27,10 @@ class FileSchema(NamedTuple):
 
 
 def load_schema(path: Path, message: str) -> FileSchema:
-    """`message` is the full name of a Protobuf message. :raises ValueError, OSError: the file cannot be used"""
+    """`message` is the full name of a Protobuf message.
+
+    :raises ValueError, OSError: the file cannot be used
+    """
     schema_type = _TYPES.get(path.suffix)
     if schema_type is None:
         raise ValueError(f"{path.name}: must be an Avro schema (.avsc), or Protobuf descriptors of protoc (.desc)")

@@ -16,7 +16,10 @@ def encode_properties(properties: Mapping[str, str]) -> bytes:
 
 
 def decode_properties(data: bytes, path: Path, way_out: str) -> dict[str, str]:
-    """Returns the properties in the file. :raises DataFolderError: torn, corrupt or edited by hand"""
+    """Returns the properties in the file.
+
+    :raises DataFolderError: torn, corrupt or edited by hand
+    """
     body, mark, checksum = data.rpartition(b"crc32=")
     if not mark or checksum != f"{zlib.crc32(body):08x}\n".encode():
         raise DataFolderError(f"{path}: the file is corrupt or incomplete (its checksum does not match); {way_out}")

@@ -113,7 +113,10 @@ class StateMachine(Protocol):
         """Goes back to the state before the first command. The commands are applied again."""
 
     def restore(self, data: bytes) -> None:
-        """Replaces the state by that of a snapshot. :raises StateError: it cannot be read"""
+        """Replaces the state by that of a snapshot.
+
+        :raises StateError: it cannot be read
+        """
 
 
 class RaftTransport(Protocol):

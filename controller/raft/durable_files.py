@@ -57,7 +57,10 @@ class DurableFiles(Protocol):
         """Renames, durably; makes the target's folder."""
 
     def lock(self, folder: Path) -> Lock:
-        """Takes the folder for this process. :raises DataFolderError: another process has it"""
+        """Takes the folder for this process.
+
+        :raises DataFolderError: another process has it
+        """
 
 
 class Lock(Protocol):
@@ -68,7 +71,10 @@ class Lock(Protocol):
 
 
 def read_or_refuse(file_system: DurableFiles, path: Path) -> bytes | None:
-    """The whole file; None if there is none. :raises DataFolderError: it has a bad sector"""
+    """The whole file; None if there is none.
+
+    :raises DataFolderError: it has a bad sector
+    """
     try:
         return file_system.read(path)
     except OSError as error:

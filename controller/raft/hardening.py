@@ -140,7 +140,10 @@ class HardenedRaft(RaftMessages):
             self._send_appends()
 
     def sync(self) -> None:
-        """Returns once the journal is on disk. :raises OSError: the disk failed"""
+        """Returns once the journal is on disk.
+
+        :raises OSError: the disk failed
+        """
         if self._journal.synced_index == self._journal.last_index:
             return
         began = self._now()

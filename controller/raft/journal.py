@@ -132,7 +132,10 @@ class Journal:
         return self._entries[position][2] if 0 <= position < len(self._entries) else None
 
     def sync(self) -> None:
-        """Returns once every entry is on disk. :raises OSError: the disk failed; nothing may be acked any more"""
+        """Returns once every entry is on disk.
+
+        :raises OSError: the disk failed; nothing may be acked any more
+        """
         unsynced = self._entries[len(self._offsets) :]
         if not unsynced:
             return

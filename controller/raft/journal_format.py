@@ -68,7 +68,10 @@ def encode_file(entries: Iterable[Entry]) -> tuple[bytes, list[int]]:
 
 
 def scan_journal(data: bytes, path: Path) -> Scan:
-    """Reads a journal file. :raises DataFolderError: durable entries are damaged"""
+    """Reads a journal file.
+
+    :raises DataFolderError: durable entries are damaged
+    """
     synced_end = _read_synced_end(data, path)
     entries: list[Entry] = []
     offsets: list[int] = []

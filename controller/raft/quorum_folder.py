@@ -197,7 +197,10 @@ def readmit(
 
 
 def joins_later(data_folder: Path, *, file_system: DurableFiles | None = None) -> bool:
-    """True if the folder was formatted to join a running quorum. :raises DataFolderError: it is damaged"""
+    """True if the folder was formatted to join a running quorum.
+
+    :raises DataFolderError: it is damaged
+    """
     properties = read_marker(file_system or DiskFiles(), data_folder)
     return properties is not None and bool(properties.directory_id)
 
@@ -427,7 +430,10 @@ def _encode_marker(properties: QuorumProperties) -> bytes:
 
 
 def read_marker(disk: DurableFiles, folder: Path) -> QuorumProperties | None:
-    """Returns None if there is none. :raises DataFolderError: it is damaged, or from before the first release"""
+    """Returns None if there is none.
+
+    :raises DataFolderError: it is damaged, or from before the first release
+    """
     path = folder / MARKER
     data = read_or_refuse(disk, path)
     if data is None:

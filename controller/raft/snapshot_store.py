@@ -146,7 +146,10 @@ class SnapshotStore:
         return self._path
 
     def load(self) -> Snapshot | None:
-        """Reads the snapshot; None if none was ever taken. :raises DataFolderError: it is damaged"""
+        """Reads the snapshot; None if none was ever taken.
+
+        :raises DataFolderError: it is damaged
+        """
         data = read_or_refuse(self._file_system, self._path)
         if data is None:
             return None

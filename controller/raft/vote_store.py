@@ -34,7 +34,10 @@ class VoteStore:
 
     @classmethod
     def open(cls, file_system: DurableFiles, folder: Path) -> VoteStore:
-        """Reads the file. :raises DataFolderError: it is missing, torn or corrupt"""
+        """Reads the file.
+
+        :raises DataFolderError: it is missing, torn or corrupt
+        """
         path = folder / cls.FILE_NAME
         data = read_or_refuse(file_system, path)
         if data is None:

@@ -64,7 +64,10 @@ class RemoteControl(ControlServer):
         return fault_id
 
     def wait_for_interruption(self, fault_id: int, hits: int, timeout_s: float) -> SeenRequest:
-        """Like `Fault.wait`, until the action is over. :raises ClusterStateError: it could not be carried out"""
+        """Like `Fault.wait`, until the action is over.
+
+        :raises ClusterStateError: it could not be carried out
+        """
         request: SeenRequest = self._ask("wait_for_interruption", fault_id, hits, timeout_s)
         return request
 

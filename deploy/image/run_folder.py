@@ -44,7 +44,10 @@ def read(name: str) -> str:
 
 
 def note_user(name: str, mechanism: str, password: str) -> None:
-    """Adds a user with whom a new cluster begins. :raises KafkaConfigurationError: that is no mechanism of SCRAM"""
+    """Adds a user with whom a new cluster begins.
+
+    :raises KafkaConfigurationError: that is no mechanism of SCRAM
+    """
     numbers = {each.sasl_name: each.value for each in ScramMechanism}
     if mechanism not in numbers:
         raise KafkaConfigurationError(f"the mechanism of user {name} must be one of {', '.join(numbers)}")

@@ -203,7 +203,10 @@ class ClusterProcesses:
         node_sockets.cut_off(self._layout, spec, self.identities[spec.process].pid)
 
     def reconnect(self, spec: NodeSpec) -> None:
-        """Ends `cut_off`. :raises NodeStateError: it is not cut off"""
+        """Ends `cut_off`.
+
+        :raises NodeStateError: it is not cut off
+        """
         if self.state(spec) is not ProcessState.CUT_OFF:
             raise NodeStateError(f"{spec.name} is not cut off")
         node_sockets.connect(self._layout, [spec])

@@ -34,7 +34,10 @@ class LaunchOrder:
     environment: Mapping[str, str]
 
     def send(self, launcher: socket.socket, *, stdout: int, stderr: int, status_fd: int) -> None:
-        """Sends the order with the descriptors that the node writes to. :raises OSError: the launcher has ended"""
+        """Sends the order with the descriptors that the node writes to.
+
+        :raises OSError: the launcher has ended
+        """
         text = json.dumps(
             {"command": self.command, "folder": self.folder, "environment": dict(self.environment)}
         ).encode()

@@ -57,7 +57,10 @@ def pause_after(asked_s: float) -> float:
 
 
 def pause(seconds: float) -> None:
-    """Sleeps. :raises WaitCancelled: see `CANCELLED`"""
+    """Sleeps.
+
+    :raises WaitCancelled: see `CANCELLED`
+    """
     cancelled = CANCELLED.get()
     if cancelled is None:
         time.sleep(seconds)

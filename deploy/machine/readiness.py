@@ -44,7 +44,10 @@ def await_unfenced(spec: NodeSpec, observer: ClusterObserver, *, deadline: float
 
 
 def apply_cluster_settings(settings: Mapping[str, str], login: Mapping[str, Any], observer: ClusterObserver) -> None:
-    """Sets defaults for all brokers, and waits until they have them. :raises KafkaError: a value is not valid"""
+    """Sets defaults for all brokers, and waits until they have them.
+
+    :raises KafkaError: a value is not valid
+    """
     from ...client import Admin, ConfigResource, ConfigResourceType
     from ...faults.seen_request import KIT_CLIENT_PREFIX
 

@@ -36,7 +36,10 @@ def remove(folder: Path, *, keeps_bucket: bool = False) -> list[str]:
 
 
 def removable_folders(folder: Path) -> set[Path]:
-    """Returns the folders of the cluster's nodes, and of its own bucket. :raises ClusterStateError: as `remove`"""
+    """Returns the folders of the cluster's nodes, and of its own bucket.
+
+    :raises ClusterStateError: as `remove`
+    """
     if not exists(folder):
         raise no_cluster(folder)
     try:

@@ -21,7 +21,10 @@ def restore_command(url: str, options: Sequence[str]) -> list[str]:
 
 
 def prepare_restore(layout: ClusterLayout, processes: ClusterProcesses) -> list[str]:
-    """Writes the files of the nodes, and returns the options that name them. :raises NodeStateError: one is running"""
+    """Writes the files of the nodes, and returns the options that name them.
+
+    :raises NodeStateError: one is running
+    """
     processes.prepare(layout.nodes)
     mark_formed(layout.folder)  # if the restore fails, its controllers must not begin a new cluster
     return [*(f"--config={spec.config_path}" for spec in layout.nodes), *(["--testing"] if layout.is_testing else [])]

@@ -152,7 +152,10 @@ def _add(found: SortedSettings, name: str, value: str) -> None:
 
 
 def as_texts(settings: Mapping[str, object]) -> dict[str, str]:
-    """Writes values as Kafka does: True as "true", a list with commas. :raises ValueError: one cannot be written"""
+    """Writes values as Kafka does: True as "true", a list with commas.
+
+    :raises ValueError: one cannot be written
+    """
     if not isinstance(settings, Mapping):
         raise ValueError(f'settings must be a dict such as {{"retention.ms": 1000}}, not {settings!r}')
     return {name: _as_text(name, value) for name, value in settings.items()}

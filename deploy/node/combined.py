@@ -134,7 +134,10 @@ class CombinedNode:
         self._broker.request_stop()
 
     async def wait_for_stop(self) -> None:
-        """Returns when the node is asked to stop. :raises Exception: the error that ended one of the roles"""
+        """Returns when the node is asked to stop.
+
+        :raises Exception: the error that ended one of the roles
+        """
         await self._broker.wait_for_stop()
         if self._controller_failure is not None:
             raise self._controller_failure

@@ -58,13 +58,19 @@ class CombinedConfig:
 
     @classmethod
     def load(cls, path: Path, errors: ConfigErrors | None = None) -> CombinedConfig:
-        """Reads the file. :raises KafkaConfigurationError: it cannot be read, or something in it is not valid."""
+        """Reads the file.
+
+        :raises KafkaConfigurationError: it cannot be read, or something in it is not valid.
+        """
         errors = errors or ConfigErrors()
         return cls.from_properties(read_properties(path, errors), errors)
 
     @classmethod
     def parse(cls, text: str) -> CombinedConfig:
-        """Reads the text of a file. :raises KafkaConfigurationError: something in it is not valid."""
+        """Reads the text of a file.
+
+        :raises KafkaConfigurationError: something in it is not valid.
+        """
         return cls.from_properties(parse_properties(text))
 
     @classmethod

@@ -96,7 +96,8 @@ class Machine:
         """Restores the newest complete round up to `at_ms`. `racks` has the brokers of other machines, by id.
         The topics `left_out` come back without their records.
 
-        :raises RecoveryError: there is none, or a folder has data. :raises KafkaError: the bucket or a disk has failed.
+        :raises RecoveryError: there is none, or a folder has data.
+        :raises KafkaError: the bucket or a disk has failed.
         """
         racks = {**(racks or {}), **{config.node_id: config.rack or "" for config, _ in self.brokers}}
         if not racks:

@@ -39,7 +39,10 @@ _REPORT_END: Final = "-----END KLAMM RECOVERY REPORT-----"
 
 
 def load_roles(path: Path) -> tuple[BrokerConfig | None, ControllerConfig | None]:
-    """Reads the file of a broker, a controller or a combined node. :raises KafkaConfigurationError: it is not valid"""
+    """Reads the file of a broker, a controller or a combined node.
+
+    :raises KafkaConfigurationError: it is not valid
+    """
     properties = read_properties(path)
     roles = {role.strip() for role in properties.get("process.roles", "").split(",") if role.strip()}
     is_controller = "controller" in roles if roles else METADATA_LOG_DIR.name in properties
@@ -140,7 +143,10 @@ def encode_report(survey: Survey) -> str:
 
 
 def read_report(path: Path) -> Survey:
-    """Reads one report or several, and ignores other lines. :raises RecoveryError: one is damaged, or there is none"""
+    """Reads one report or several, and ignores other lines.
+
+    :raises RecoveryError: one is damaged, or there is none
+    """
     with path.open("rb") as file:
         text = file.read(REPORT_BYTES_MAX).decode(errors="replace")
     survey, parts = Survey(), text.split(_REPORT_BEGIN)[1:] or [""]

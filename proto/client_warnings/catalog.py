@@ -234,7 +234,10 @@ def warning_about(
 
 
 def kinds_named(names: Iterable[str]) -> frozenset[WarningKind]:
-    """The kinds with these names. :raises ValueError: one is unknown; the message lists all"""
+    """The kinds with these names.
+
+    :raises ValueError: one is unknown; the message lists all
+    """
     wanted = list(names)
     for name in wanted:
         if name not in _WORDINGS:

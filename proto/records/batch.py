@@ -128,7 +128,9 @@ class RecordBatchHeader(Value):
 def parse_header(buffer: Buffer, position: int = 0) -> RecordBatchHeader:
     """The header of the batch that begins at `position`.
 
-    Checks nothing but the size. :raises CorruptRecordError: there are fewer than 61 bytes.
+    Checks nothing but the size.
+
+    :raises CorruptRecordError: there are fewer than 61 bytes.
     """
     if len(buffer) - position < HEADER_SIZE:
         raise CorruptRecordError(

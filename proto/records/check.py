@@ -352,7 +352,10 @@ def _lengths_of_headers(data: bytes, position: int) -> Iterable[int]:
 
 
 def _after_headers(data: bytes, position: int, count: int) -> int:
-    """Where this many headers end that begin at `position`. :raises InvalidRecordError: one has no key."""
+    """Where this many headers end that begin at `position`.
+
+    :raises InvalidRecordError: one has no key.
+    """
     for _ in range(count):
         length = data[position]
         if length < 0x80:
@@ -377,7 +380,8 @@ def _after_headers(data: bytes, position: int, count: int) -> int:
 def _read_number(data: bytes, position: int, bits: int) -> tuple[int, int]:
     """Reads a variable-length number, without its zigzag encoding. Returns it with the position after it.
 
-    :raises InvalidRecordError: it has more than `bits`. :raises IndexError: the bytes end early.
+    :raises InvalidRecordError: it has more than `bits`.
+    :raises IndexError: the bytes end early.
     """
     byte = data[position]
     value, shift = byte & 0x7F, 7

@@ -81,7 +81,8 @@ def scan_records(data: bytes, count: int) -> Iterator[ScannedRecord]:
 def read_varint(data: Buffer, position: int) -> tuple[int, int]:
     """Reads a zigzag varint at `position`. Returns it with the position after it.
 
-    :raises CorruptRecordError: it has more than 64 bits. :raises IndexError: the bytes end early.
+    :raises CorruptRecordError: it has more than 64 bits.
+    :raises IndexError: the bytes end early.
     """
     byte = data[position]
     position += 1
@@ -113,7 +114,10 @@ def with_base_timestamp_moved(data: bytes, start: int, end: int, by_ms: int) -> 
 
 
 def with_offsets_in_order(data: bytes, count: int) -> bytes:
-    """The same records with the offset deltas 0, 1, 2 ... :raises CorruptRecordError: see `scan_records`."""
+    """The same records with the offset deltas 0, 1, 2 ...
+
+    :raises CorruptRecordError: see `scan_records`.
+    """
     changed: list[bytes] = []
     for number, (start, end, _, _, _) in enumerate(scan_records(data, count)):
         _, body = read_varint(data, start)

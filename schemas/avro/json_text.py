@@ -15,7 +15,10 @@ _ESCAPE: Final = re.compile(r"\\(?:u(....)|.)")
 
 
 def read_json(text: str) -> Any:
-    """Comments are allowed. :raises InvalidSchemaError: it is not JSON"""
+    """Comments are allowed.
+
+    :raises InvalidSchemaError: it is not JSON
+    """
     try:
         value = json.loads(_STRING_OR_COMMENT.sub(_without_comment, text), parse_constant=_refuse)
         json.dumps(value, ensure_ascii=False).encode()

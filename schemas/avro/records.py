@@ -55,7 +55,10 @@ class AvroCodec:
             raise InvalidRecordError("it is nested too deeply") from None
 
     def encode(self, value: Any) -> bytes:
-        """A missing field gets its default. :raises InvalidRecordError: the value does not fit"""
+        """A missing field gets its default.
+
+        :raises InvalidRecordError: the value does not fit
+        """
         return self._encode(value, "json")
 
     def decode_python(self, data: bytes) -> Any:

@@ -65,7 +65,10 @@ def expectation(schema: Type, *, is_python: bool = False) -> str:
 
 
 def shown(raw: Any, schema: Type) -> Any:
-    """The JSON for what was read. :raises ValueError: it is not a value of the logical type"""
+    """The JSON for what was read.
+
+    :raises ValueError: it is not a value of the logical type
+    """
     name = notation(schema)
     if isinstance(raw, float):
         return _shown_float(raw, schema.kind)
@@ -83,7 +86,10 @@ def shown(raw: Any, schema: Type) -> Any:
 
 
 def raw_of(value: Any, schema: Type) -> Any:
-    """What to write for JSON. Nothing is rounded but floats. :raises ValueError, ArithmeticError: it does not fit"""
+    """What to write for JSON. Nothing is rounded but floats.
+
+    :raises ValueError, ArithmeticError: it does not fit
+    """
     name = notation(schema)
     match schema.kind, value:
         case ("null", None) | ("boolean", bool()) | ("string", str()):
@@ -108,7 +114,10 @@ def raw_of(value: Any, schema: Type) -> Any:
 
 
 def json_of(value: Any, schema: Type) -> Any:
-    """The JSON for one of Python's values. :raises ValueError: it would be read as another value"""
+    """The JSON for one of Python's values.
+
+    :raises ValueError: it would be read as another value
+    """
     name = notation(schema)
     is_binary = schema.kind in ("bytes", "fixed")
     match value:

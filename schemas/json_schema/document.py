@@ -52,7 +52,10 @@ _QUOTED_LENGTH_MAX: Final = 200
 
 
 class Document:
-    """A schema and those that it refers to. :raises InvalidSchemaError: one of them is not a JSON Schema"""
+    """A schema and those that it refers to.
+
+    :raises InvalidSchemaError: one of them is not a JSON Schema
+    """
 
     def __init__(self, schema: Schema) -> None:
         self.contents = parse_text(schema.text, "the schema")
@@ -89,7 +92,10 @@ class Document:
 
 
 def parse_json(text: str | bytes) -> Any:
-    """Unlike `json.loads`, it refuses NaN and infinite numbers. :raises ValueError: it is not JSON"""
+    """Unlike `json.loads`, it refuses NaN and infinite numbers.
+
+    :raises ValueError: it is not JSON
+    """
     return json.loads(text, parse_constant=_refuse_number, parse_float=_finite)
 
 
@@ -100,7 +106,10 @@ def declared_draft(contents: Any) -> Draft | None:
 
 
 def check_against_draft(contents: Any, draft: Draft, name: str) -> str:
-    """Returns a harmless flaw, or "". :raises InvalidSchemaError: the draft's meta-schema finds a real mistake"""
+    """Returns a harmless flaw, or "".
+
+    :raises InvalidSchemaError: the draft's meta-schema finds a real mistake
+    """
     errors = _errors(contents, draft)
     mistakes = [each for each in errors if not _is_harmless(each)]
     if (error := best_match(mistakes or errors)) is None:

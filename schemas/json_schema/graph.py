@@ -80,7 +80,10 @@ NOTHING: Final = Node({"not": ANYTHING})
 
 
 def load(document: Document, draft: Draft) -> Node:
-    """`draft` is for documents without `$schema`. :raises InvalidSchemaError: a reference or a pattern is wrong"""
+    """`draft` is for documents without `$schema`.
+
+    :raises InvalidSchemaError: a reference or a pattern is wrong
+    """
     try:
         return _Loader(document, draft).root
     except CycleError:

@@ -28,7 +28,10 @@ class Proof:
         self._cases = Cases(self._budget)
 
     def compare(self, writer: tuple[Node, ...], reader: Node) -> list[Finding]:
-        """The writer's values fit all of its nodes. :raises TooComplexError: it takes too many steps"""
+        """The writer's values fit all of its nodes.
+
+        :raises TooComplexError: it takes too many steps
+        """
         if reader is ANYTHING or any(are_same(node, reader, self._budget) for node in writer):
             return []
         found = (finding for case in self._cases.of(writer) for finding in self._case(case, reader))

@@ -40,7 +40,10 @@ def to_python(value: Any, kind: str, path: str) -> Any:
 
 
 def from_python(value: Any, kind: str, path: str) -> Any:
-    """The reverse of `to_python`. A Decimal or UUID fits a string. :raises InvalidRecordError: it would change"""
+    """The reverse of `to_python`. A Decimal or UUID fits a string.
+
+    :raises InvalidRecordError: it would change
+    """
     if (kind in _BYTES) != isinstance(value, bytes):
         raise InvalidRecordError(f"{path} must be {'bytes' if kind in _BYTES else f'a {kind}, not bytes'}")
     if isinstance(value, datetime) and kind == _TIMESTAMP:

@@ -39,10 +39,16 @@ class Format(Protocol):
     """The functions of a format's module."""
 
     def columns(self, schema: Schema, message: Sequence[int] = (0,)) -> Columns:
-        """`message` has the indexes of a Protobuf message. :raises InvalidSchemaError: the schema cannot be used."""
+        """`message` has the indexes of a Protobuf message.
+
+        :raises InvalidSchemaError: the schema cannot be used.
+        """
 
     def schema_for(self, arrow_type: pa.DataType, name: str) -> Schema:
-        """Returns a schema that holds all values of a type. :raises InvalidSchemaError: the format has none."""
+        """Returns a schema that holds all values of a type.
+
+        :raises InvalidSchemaError: the format has none.
+        """
 
 
 def format_of(schema_type: SchemaType) -> Format:

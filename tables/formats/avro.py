@@ -59,7 +59,10 @@ _WIDER: Final = (
 
 
 def columns(schema: Schema, message: Sequence[int] = (0,)) -> _Column:
-    """Avro has no `message`. :raises InvalidSchemaError: the schema cannot be used"""
+    """Avro has no `message`.
+
+    :raises InvalidSchemaError: the schema cannot be used
+    """
     root = parse(schema).root
     for depth in _DEPTHS:
         with suppress(InvalidSchemaError):
@@ -68,7 +71,10 @@ def columns(schema: Schema, message: Sequence[int] = (0,)) -> _Column:
 
 
 def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
-    """Returns a schema that holds all values of a type. :raises InvalidSchemaError: Avro has none"""
+    """Returns a schema that holds all values of a type.
+
+    :raises InvalidSchemaError: Avro has none
+    """
     name = re.sub(r"\W|^(?=\d|$)", "_", name[:1].upper() + name[1:], flags=re.ASCII)
     return Schema(SchemaType.AVRO, json.dumps(_avro_type(arrow_type, name)))
 

@@ -31,7 +31,10 @@ def taken(values: pa.Array, rows: pa.Array) -> pa.Array:
 
 
 def fields_of(values: pa.Array, known: Container[str], path: str) -> dict[str, pa.Array]:
-    """Returns the fields of a struct. :raises InvalidRecordError: one is not among the `known` names"""
+    """Returns the fields of a struct.
+
+    :raises InvalidRecordError: one is not among the `known` names
+    """
     require(pa.types.is_struct(values.type), f"{path} must be a struct, not {values.type}")
     fields = dict(zip(values.type.names, values.flatten(), strict=True))
     require(len(fields) == values.type.num_fields, f"{path} has two fields with the same name")
@@ -75,7 +78,10 @@ def family(kind: pa.DataType) -> str:
 
 
 def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:
-    """For scalars. :raises InvalidRecordError: a value would change. The message names the column by `path`."""
+    """For scalars.
+
+    :raises InvalidRecordError: a value would change. The message names the column by `path`.
+    """
     if values.type == kind:
         return values
     if pa.types.is_interval(values.type) and pa.types.is_duration(kind):  # DuckDB has no other type for durations

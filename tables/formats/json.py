@@ -38,13 +38,19 @@ def columns(schema: Schema, message: Sequence[int] = (0,), timezone: str | None 
 
 
 def columns_of_type(arrow_type: pa.DataType, timezone: str | None = None) -> JsonColumns:
-    """For records without a schema. :raises InvalidSchemaError: JSON has no such type"""
+    """For records without a schema.
+
+    :raises InvalidSchemaError: JSON has no such type
+    """
     has_views = ": string_view" in str(arrow_type)  # as in polars. Arrow cannot reorder them, so the usual types apply.
     return JsonColumns(schema_for(arrow_type, "$"), None if has_views else arrow_type, timezone)
 
 
 def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
-    """Its objects are closed, so that a later version can add fields. :raises InvalidSchemaError: JSON lacks a type"""
+    """Its objects are closed, so that a later version can add fields.
+
+    :raises InvalidSchemaError: JSON lacks a type
+    """
     head = {"$schema": "http://json-schema.org/draft-07/schema#", "title": name}
     return Schema(SchemaType.JSON, json.dumps(head | json_schema_of(pa.field(name, arrow_type), name)))
 

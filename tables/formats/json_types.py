@@ -121,7 +121,10 @@ def _scalar_type(case: Case) -> pa.DataType:
 
 
 def json_schema_of(column: pa.Field, path: str, depth: int = 0) -> dict[str, Any]:
-    """Everything may be null, except for a whole record. :raises InvalidSchemaError: JSON has no such type"""
+    """Everything may be null, except for a whole record.
+
+    :raises InvalidSchemaError: JSON has no such type
+    """
     of = column.type.value_type if pa.types.is_dictionary(column.type) else column.type
     found: dict[str, Any]
     if pa.types.is_null(of) or TEXT.items() <= (column.metadata or {}).items():

@@ -36,7 +36,10 @@ class KlammBackend(BaseTaskBackend):
         return bool(apps.is_installed("klamm.tasks.django.results"))
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
-        """Returns when the brokers have stored the task. :raises KafkaError: it may or may not be stored"""
+        """Returns when the brokers have stored the task.
+
+        :raises KafkaError: it may or may not be stored
+        """
         self.validate_task(task)
         now = timezone.now()
         result = self._new_result(task, str(uuid.uuid4()), args, kwargs, now)
@@ -58,7 +61,10 @@ class KlammBackend(BaseTaskBackend):
             apps.get_model("klamm_results.StoredResult").store(result)
 
     def decode(self, queue: str, message: str | bytes) -> TaskResult:
-        """The reverse of `encode`. :raises LookupError: the task is unknown. Other errors mean that it is malformed"""
+        """The reverse of `encode`.
+
+        :raises LookupError: the task is unknown. Other errors mean that it is malformed
+        """
         match fields := json.loads(message):
             case {"id": str(key), "task": str(path), "args": list(args), "kwargs": dict(kwargs)} if len(key) <= 64:
                 run_after, enqueued_at = parse_time(fields.get("run_after")), parse_time(fields.get("enqueued_at"))

@@ -49,7 +49,10 @@ def certificate_names(data: bytes) -> CertificateNames:
 
 
 def certificate_subject(data: bytes) -> str:
-    """The subject alone, also of a certificate whose alternative names cannot be read. :raises ValueError: as above"""
+    """The subject alone, also of a certificate whose alternative names cannot be read.
+
+    :raises ValueError: as above
+    """
     return subject_of(_load(data).subject)
 
 
@@ -106,7 +109,10 @@ def _encoded_value(attribute: x509.NameAttribute[Any]) -> bytes:
 
 
 def der_elements(data: bytes) -> list[bytes]:
-    """The contents of the DER elements that follow each other in `data`. :raises ValueError: one is cut off"""
+    """The contents of the DER elements that follow each other in `data`.
+
+    :raises ValueError: one is cut off
+    """
     contents = []
     while data:
         start = _content_start(data) if len(data) > 1 else 2

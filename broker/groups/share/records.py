@@ -121,7 +121,10 @@ def _encoded_value(value: Subscription | Assignment | int) -> bytes:
 
 
 def parse_record(key: bytes, value: bytes | None) -> ShareRecord | None:
-    """None if the record is of another kind, or has an unknown version. :raises WireError: it is malformed."""
+    """None if the record is of another kind, or has an unknown version.
+
+    :raises WireError: it is malformed.
+    """
     if key_version(key) not in (MEMBER, GROUP, ASSIGNMENT):
         return None
     reader = record_reader(key)

@@ -78,7 +78,10 @@ def update_key(key: bytes, number: int) -> bytes:
 
 
 def parse_stored_key(key: bytes) -> tuple[str, TopicIdPartition] | None:
-    """The group and the partition of a key that begins with `KEY_PREFIX`; None for an update. :raises WireError:"""
+    """The group and the partition of a key that begins with `KEY_PREFIX`; None for an update.
+
+    :raises WireError:
+    """
     reader = record_reader(key)
     reader.int16()
     group_id = reader.string()

@@ -56,7 +56,10 @@ class _Fetched(NamedTuple):
 
 
 async def handle(request: Any, context: RequestContext) -> bytes:
-    """Answers each group separately. :raises ReconnectError: librdkafka has asked the wrong broker"""
+    """Answers each group separately.
+
+    :raises ReconnectError: librdkafka has asked the wrong broker
+    """
     version, time_slice = context.api_version, TimeSlice()
     require_stable = get(request, "require_stable", False)
     written = WireWriter(version >= _FLEXIBLE)

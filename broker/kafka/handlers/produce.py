@@ -84,7 +84,10 @@ OneBatch = tuple[str | None, int, int, str, UUID | None, int, int, int]
 
 
 def read_request(frame: bytearray, position: int, version: int, client_limit: ClientLimit | None = None) -> Request:
-    """Decodes a request. :raises WireError: the bytes are not a produce request."""
+    """Decodes a request.
+
+    :raises WireError: the bytes are not a produce request.
+    """
     flexible = version >= FLEXIBLE
     cursor = WireReader(frame, position, flexible, client_limit=client_limit)
     transactional_id = cursor.nullable_string()

@@ -112,7 +112,10 @@ def filter_marker(batch: bytes, header: RecordBatchHeader, rules: CleaningRules)
 
 
 def record_keys(batch: bytes, header: RecordBatchHeader) -> Iterator[tuple[int, bytes | None]]:
-    """Yields (offset delta, key) of the records of a complete, checked batch. :raises KafkaError: as `filter_batch`."""
+    """Yields (offset delta, key) of the records of a complete, checked batch.
+
+    :raises KafkaError: as `filter_batch`.
+    """
     for delta, key, _ in keys_of(batch, header, records_of(batch, header)):
         yield delta, key
 

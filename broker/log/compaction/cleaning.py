@@ -143,7 +143,8 @@ class Cleaning:
     def _batches(self, source: SourceFile) -> Iterator[tuple[bytes, RecordBatchHeader]]:
         """Yields every batch of a file, completely checked.
 
-        :raises CleaningAborted: no more work is wanted. :raises DamageMet: a batch is damaged or missing.
+        :raises CleaningAborted: no more work is wanted.
+        :raises DamageMet: a batch is damaged or missing.
         """
         with ExitStack() as opened:
             descriptors: list[int] = []
@@ -189,7 +190,8 @@ class Cleaning:
         """Maps each key to its latest offset, from `start_offset` to `end_offset` or until the map is full. Records of
         aborted transactions do not count.
 
-        :raises OSError: the disk failed. :raises KafkaError: records cannot be read.
+        :raises OSError: the disk failed.
+        :raises KafkaError: records cannot be read.
         """
         offsets = OffsetMap(start_offset, keys_max)
         aborted = self._aborted_from(sources[0])
@@ -221,7 +223,8 @@ class Cleaning:
 
         `transactions` is the same object for all segments of the log, beginning with the first.
 
-        :raises OSError: the disk failed. :raises KafkaError: records cannot be read.
+        :raises OSError: the disk failed.
+        :raises KafkaError: records cannot be read.
         """
         rules = CleaningRules(
             offsets,

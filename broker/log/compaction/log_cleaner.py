@@ -237,7 +237,10 @@ class LogCleaner:
         return False
 
     async def _clean(self, log: PartitionLog, cleanable: Cleanable, expired_below: int) -> bool:
-        """Returns True if the log was compacted, at least in part. :raises KafkaError, OSError: see `Cleaning`."""
+        """Returns True if the log was compacted, at least in part.
+
+        :raises KafkaError, OSError: see `Cleaning`.
+        """
         # Imported when first needed, and in a thread: loading the record codec would block the event loop too long.
         await asyncio.to_thread(import_module, ".cleaning", __package__)
         from .cleaning import Cleaning, CleaningAborted, DamageMet, Pace, ProducerNeeds, SourceFile
@@ -365,7 +368,9 @@ async def _swap_in(log: PartitionLog, old: list[Segment], new: Segment, truncati
 
 async def _note_removal(log: PartitionLog, new: Segment, removed_below: int, truncations: int) -> bool:
     """Stores that tombstones or markers will be removed. Returns False, and removes `new`, if they must stay now:
-    a replica was added or has lost its log since the compaction began. :raises OSError: the disk failed.
+    a replica was added or has lost its log since the compaction began.
+
+    :raises OSError: the disk failed.
     """
     is_noted = False
     try:

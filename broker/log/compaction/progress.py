@@ -48,7 +48,10 @@ class CompactionProgress:
         return offset >= max(self.cleaned_to, self._state.cleaned_by)
 
     def uncleaned_from(self, offset: Offset) -> None:
-        """Makes compaction process the log again from `offset` on. Blocks. :raises OSError: the disk failed."""
+        """Makes compaction process the log again from `offset` on. Blocks.
+
+        :raises OSError: the disk failed.
+        """
         if offset < self.cleaned_to:
             self.cleaned_to = offset
             self._owes_checkpoint = True

@@ -82,7 +82,10 @@ class TransactionFilter:
         self._with_batches: set[int] = set()  # producers with a batch since their last marker
 
     def filter(self, batch: bytes, header: RecordBatchHeader, rules: CleaningRules, aborted: AbortedRecords) -> Cleaned:
-        """Returns the remaining part of a complete, checked batch. :raises KafkaError: see `filter_batch`."""
+        """Returns the remaining part of a complete, checked batch.
+
+        :raises KafkaError: see `filter_batch`.
+        """
         producer_id = header.producer_id
         if header.is_control:
             if producer_id in self._with_batches:

@@ -29,7 +29,10 @@ class AllLogs(Mapping[TopicIdPartition, PartitionLog]):
         return sum(len(manager.logs) for manager in self._managers)
 
     def manager_of(self, key: TopicIdPartition) -> LogManager:
-        """The directory that has this log. :raises KeyError: there is no such log."""
+        """The directory that has this log.
+
+        :raises KeyError: there is no such log.
+        """
         for manager in self._managers:
             if key in manager.logs:
                 return manager

@@ -88,7 +88,10 @@ class FolderClaims:
         return missing
 
     def leave_out(self, folder: str, error: DirectoryFailedError) -> None:
-        """Goes on without a directory. :raises DirectoryFailedError: it is the last one."""
+        """Goes on without a directory.
+
+        :raises DirectoryFailedError: it is the last one.
+        """
         if len(self.failures) + 1 == len(self.folders):
             raise error
         logger.error("log_directory_failed folder=%s error=%s", folder, error)
@@ -109,7 +112,10 @@ class FolderClaims:
             claim.check_cluster(cluster_id)
 
     def take(self) -> None:
-        """Creates the new directories, and locks all. :raises LogDirectoryError: as `FolderClaim.take`"""
+        """Creates the new directories, and locks all.
+
+        :raises LogDirectoryError: as `FolderClaim.take`
+        """
         for folder, claim in tuple(self.claims.items()):
             try:
                 claim.take()

@@ -106,7 +106,10 @@ class LogDirs:
         return self.managers[0].cluster_id if self._claims is None else self._claims.cluster_id
 
     def set_cluster_id(self, cluster_id: str) -> None:
-        """Marks the directories. :raises LogDirectoryError, OSError: see `FolderClaims.mark`."""
+        """Marks the directories.
+
+        :raises LogDirectoryError, OSError: see `FolderClaims.mark`.
+        """
         if self._claims is not None:
             self._claims.mark(cluster_id, lambda path, error: self._fail(self._manager_at(path), str(error)))
 

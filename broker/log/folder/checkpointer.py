@@ -58,7 +58,10 @@ class Checkpointer:
         return False
 
     def write(self) -> None:
-        """Writes all checkpoints. Blocks. :raises OSError: the disk failed."""
+        """Writes all checkpoints. Blocks.
+
+        :raises OSError: the disk failed.
+        """
         self._logs.note_high_watermarks(self._logs)
         self.files.write(self.offsets(), self.files.generation)
 

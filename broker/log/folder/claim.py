@@ -72,7 +72,10 @@ class FolderClaim:
         return self._on_disk is not None and self._on_disk.cluster_id is not None
 
     def is_in_place(self) -> bool:
-        """False if the path leads to another folder now, or to none. :raises OSError: the disk failed"""
+        """False if the path leads to another folder now, or to none.
+
+        :raises OSError: the disk failed
+        """
         lock, file_system = self._lock, self._file_system
         if lock is not None and file_system.is_same_file(lock, f"{self.folder}/{LOCK}"):
             return True
@@ -88,7 +91,10 @@ class FolderClaim:
         )
 
     def check_purpose(self, *, is_for_tests: bool) -> None:
-        """A new folder will be marked accordingly. :raises LogDirectoryError: the folder was made for the other one."""
+        """A new folder will be marked accordingly.
+
+        :raises LogDirectoryError: the folder was made for the other one.
+        """
         if self._on_disk is None:
             self._properties = replace(self._properties, is_for_tests=is_for_tests)
         elif self._properties.is_for_tests and not is_for_tests:

@@ -26,7 +26,9 @@ def sort_out_folders(
 ) -> tuple[list[FoundLog], dict[TopicPartition, str]]:
     """Returns the logs to load, and for each folder that was set aside a clause that says why.
 
-    `topics` has the names that the broker's checkpoints know. :raises OSError: the disk failed.
+    `topics` has the names that the broker's checkpoints know.
+
+    :raises OSError: the disk failed.
     """
 
     def standing(log: FoundLog) -> tuple[bool, bool, bool, bool]:

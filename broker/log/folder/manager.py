@@ -248,7 +248,10 @@ class LogManager:
         self.run_marker.remove()
 
     def set_cluster_id(self, cluster_id: str) -> None:
-        """Binds the folder to its cluster at the first contact. :raises LogDirectoryError: it belongs to another."""
+        """Binds the folder to its cluster at the first contact.
+
+        :raises LogDirectoryError: it belongs to another.
+        """
         self.claim.mark(cluster_id)
 
     async def note_registered(self, broker_epoch: BrokerEpoch) -> None:
@@ -326,7 +329,10 @@ class LogManager:
         return log
 
     def make_way(self, key: TopicIdPartition, name: TopicPartition) -> None:
-        """Removes the logs that have the key or the name of a new one. :raises KafkaStorageError: the disk failed."""
+        """Removes the logs that have the key or the name of a new one.
+
+        :raises KafkaStorageError: the disk failed.
+        """
         if key in self.logs:  # somebody has copied or renamed its folder
             self.set_aside(key)
         same_name = self.logs.key_of(name)
@@ -448,7 +454,7 @@ class LogManager:
         """Deletes a log: its folder is renamed now, and removed after file.delete.delay.ms.
 
         :raises KafkaStorageError: the disk failed, or had no space for a longer name. The log stays as it is, and is
-        deleted later unless `create` asks for it first.
+            deleted later unless `create` asks for it first.
         """
         log = self.logs[topic_id_partition]
         self._undeleted.add(topic_id_partition)

@@ -107,7 +107,10 @@ def read_meta_properties(
 
 
 def read_copy(file_system: FileSystem, folder: str) -> bytes | None:
-    """Returns the content of the copy; None if it is missing or damaged. :raises OSError: the disk failed."""
+    """Returns the content of the copy; None if it is missing or damaged.
+
+    :raises OSError: the disk failed.
+    """
     with suppress(FileNotFoundError, CorruptFileError):
         return read_checked(file_system, f"{folder}/{META_PROPERTIES_COPY}")
     return None

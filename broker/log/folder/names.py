@@ -59,7 +59,10 @@ def parse_partition_folder(name: str) -> TopicPartition | None:
 
 
 def partition_folders(file_system: FileSystem, folder: str) -> set[TopicPartition]:
-    """Returns the partitions whose names are in a data folder. :raises OSError: the disk failed."""
+    """Returns the partitions whose names are in a data folder.
+
+    :raises OSError: the disk failed.
+    """
     return {name for each in file_system.list_folder(folder) if (name := parse_partition_folder(each)) is not None}
 
 

@@ -131,7 +131,10 @@ class OffsetCheckpoints:
             )
 
     def read(self, *, clean: bool) -> CheckpointedOffsets:
-        """Reads the files. After a `clean` stop they must agree. :raises OSError: the disk failed."""
+        """Reads the files. After a `clean` stop they must agree.
+
+        :raises OSError: the disk failed.
+        """
         checked = self._read_checked()
         starts, recovery_points, high_watermarks, cleaned = files = [self._read(name) for name in _KAFKAS_FILES]
         has_kafkas = self._file_system.status(f"{self._folder}/{RECOVERY_POINT_CHECKPOINT}") is not None
@@ -189,15 +192,19 @@ class OffsetCheckpoints:
                 self._checked = None
 
     def forget_cleaned(self) -> None:
-        """Removes the compaction checkpoint, which needs no disk space. :raises OSError: the disk failed."""
+        """Removes the compaction checkpoint, which needs no disk space.
+
+        :raises OSError: the disk failed.
+        """
         with self._lock:
             remove_if_present(self._file_system, f"{self._folder}/{CLEANER_CHECKPOINT}")
             self._file_system.sync_folder(self._folder)
 
     def write(self, offsets: CheckpointedOffsets, generation: int) -> bool:
         """Writes the files that have changed since the last call. `generation` is that of the time when the offsets
-        were collected; if it is outdated, nothing is written, and the result is False. :raises OSError: the disk
-        failed.
+        were collected; if it is outdated, nothing is written, and the result is False.
+
+        :raises OSError: the disk failed.
         """
         with self._lock:
             if generation != self.generation:

@@ -26,7 +26,10 @@ class FolderView(NamedTuple):
 
 
 def view_folder(file_system: FileSystem, folder: str) -> FolderView:
-    """Changes nothing. :raises OSError: the disk failed."""
+    """Changes nothing.
+
+    :raises OSError: the disk failed.
+    """
     names = partition_folders(file_system, folder)
     return FolderView(names, OffsetCheckpoints(file_system, folder, RebuiltFiles()).read(clean=False))
 

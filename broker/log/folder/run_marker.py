@@ -54,7 +54,10 @@ class RunMarker:
         """False once a log of this process has failed. Then only recovery can tell what is left."""
 
     def read(self) -> MarkedRun:
-        """Reads the marker of the last process. :raises OSError: the disk failed."""
+        """Reads the marker of the last process.
+
+        :raises OSError: the disk failed.
+        """
         try:
             content = json.loads(read_small_file(self._file_system, self._path))
             if content["version"] != _VERSION or content["bootId"] != self._file_system.boot_id():
@@ -67,7 +70,10 @@ class RunMarker:
             return MarkedRun()
 
     def take(self) -> None:
-        """Removes the marker, until the logs are recovered. :raises OSError: the disk failed."""
+        """Removes the marker, until the logs are recovered.
+
+        :raises OSError: the disk failed.
+        """
         remove_if_present(self._file_system, self._path)
 
     def write(self, broker_epoch: BrokerEpoch) -> None:

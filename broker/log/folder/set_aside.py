@@ -86,7 +86,10 @@ class NoRoomError(KafkaStorageError):
 
 
 def describe(file_system: FileSystem, path: str, entry: SetAside, *, sync: bool) -> None:
-    """Writes the description into the folder at `path`. :raises OSError: the disk failed."""
+    """Writes the description into the folder at `path`.
+
+    :raises OSError: the disk failed.
+    """
     content = {key: getattr(entry, key) for key in ("reason", "first_offset", "end_offset", "time_ms")}
     write_file_atomically(file_system, f"{path}/{DESCRIPTION}", json.dumps(content).encode(), sync=sync)
 
@@ -106,7 +109,10 @@ class SetAsideFolders:
         """Called with a folder that is gone, and whether it had to make room."""
 
     async def entries(self) -> list[SetAside]:
-        """All folders as they are on the disk now, the oldest first. :raises KafkaStorageError: the disk failed."""
+        """All folders as they are on the disk now, the oldest first.
+
+        :raises KafkaStorageError: the disk failed.
+        """
         async with self._lock:
             return sorted((await self._load()).values(), key=lambda entry: (entry.time_ms, entry.name))
 
@@ -154,7 +160,10 @@ class SetAsideFolders:
         return 0 < log.size_bytes <= self._bytes_max and not self._disk.gauge.refuses_copies
 
     async def trim(self) -> None:
-        """Drops the oldest precautions that pass the bound. :raises KafkaStorageError: the disk failed."""
+        """Drops the oldest precautions that pass the bound.
+
+        :raises KafkaStorageError: the disk failed.
+        """
         async with self._lock:
             try:
                 for entry in self._to_drop(await self._load(), 0) or ():
@@ -269,7 +278,8 @@ class SetAsideFolders:
     async def read(self, topic_partition: TopicPartition, unique: str, segment: int, position: int) -> Chunk:
         """Reads from the first segment file whose base offset is at least `segment`.
 
-        :raises ResourceNotFoundError: there is no such folder. :raises KafkaStorageError: the disk failed.
+        :raises ResourceNotFoundError: there is no such folder.
+        :raises KafkaStorageError: the disk failed.
         """
         path = self._existing(topic_partition, unique)
 
@@ -288,7 +298,8 @@ class SetAsideFolders:
     async def drop(self, topic_partition: TopicPartition, unique: str) -> None:
         """Removes a folder for good.
 
-        :raises ResourceNotFoundError: there is no such folder. :raises KafkaStorageError: the disk failed.
+        :raises ResourceNotFoundError: there is no such folder.
+        :raises KafkaStorageError: the disk failed.
         """
         async with self._lock:
             path = self._existing(topic_partition, unique)

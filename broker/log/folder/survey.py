@@ -35,7 +35,10 @@ _UNREADABLE: Final = (OSError, CorruptFileError, KafkaError)
 
 
 def survey_logs(file_system: FileSystem, folder: str) -> Iterator[LogSurvey]:
-    """Yields the logs that have a topic id. :raises OSError: the folder cannot be listed."""
+    """Yields the logs that have a topic id.
+
+    :raises OSError: the folder cannot be listed.
+    """
     for name in sorted(file_system.list_folder(folder)):
         directory, (topic, _, number) = f"{folder}/{name}", name.rpartition("-")
         if not is_partition_folder(name) or not file_system.is_folder(directory) or int(number) >= 2**31:

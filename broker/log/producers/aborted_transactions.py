@@ -79,7 +79,8 @@ class AbortedTransactions:
     def find(self, start: Offset, end: Offset) -> list[AbortedTransaction]:
         """Returns those with records from `start` to `end`, in the order of their first offsets.
 
-        :raises OSError: the disk failed. :raises CorruptFileError: it did so again after an index was rebuilt.
+        :raises OSError: the disk failed.
+        :raises CorruptFileError: it did so again after an index was rebuilt.
         """
         return [AbortedTransaction(each.producer_id, each.first_offset) for each in self.markers(start, end)]
 
@@ -99,7 +100,10 @@ class AbortedTransactions:
         return found
 
     def sources(self) -> list[IndexSource]:
-        """Returns the files, which hold every entry now. :raises OSError: the disk failed."""
+        """Returns the files, which hold every entry now.
+
+        :raises OSError: the disk failed.
+        """
         self.write_out()
         for index in tuple(self._indexes):
             self.verify(index.base_offset, is_read=True)
@@ -119,7 +123,10 @@ class AbortedTransactions:
         return 0 if position is None else self._indexes[position].checksum
 
     def verify(self, base_offset: int, *, is_read: bool = False) -> None:
-        """Reads a segment's index again, and rebuilds it if it is damaged. :raises OSError: the disk failed."""
+        """Reads a segment's index again, and rebuilds it if it is damaged.
+
+        :raises OSError: the disk failed.
+        """
         position = self._position_of(base_offset)
         if position is not None:
             try:
@@ -142,7 +149,10 @@ class AbortedTransactions:
         return index
 
     def rebuild(self, base_offset: int) -> None:
-        """Makes the index of this segment again from the batches. :raises OSError: the disk failed."""
+        """Makes the index of this segment again from the batches.
+
+        :raises OSError: the disk failed.
+        """
         markers = list(self.find_markers(base_offset))
         self.remove_between(base_offset, base_offset + 1)
         for marker in markers:
@@ -173,7 +183,10 @@ class AbortedTransactions:
             logger.warning("transaction_index_left_for_later path=%s error=%s", self._path(index.base_offset), error)
 
     def truncate_to(self, offset: int) -> None:
-        """Forgets the markers at or after `offset`, which were truncated. :raises OSError: the disk failed."""
+        """Forgets the markers at or after `offset`, which were truncated.
+
+        :raises OSError: the disk failed.
+        """
         self.remove_between(offset, _END)
         if self._indexes:  # only the last one can have markers from there on
             index = self._indexes[-1]
@@ -185,7 +198,10 @@ class AbortedTransactions:
                 self._indexes.pop()
 
     def remove_between(self, begin: int, end: int) -> None:
-        """Removes the indexes of the segments that begin from `begin` up to `end`. :raises OSError: the disk failed."""
+        """Removes the indexes of the segments that begin from `begin` up to `end`.
+
+        :raises OSError: the disk failed.
+        """
         first = bisect_left(self._indexes, begin, key=_base_offset)
         last = bisect_left(self._indexes, end, key=_base_offset)
         for index in self._indexes[first:last]:
@@ -195,7 +211,10 @@ class AbortedTransactions:
     # -- the disk
 
     def write_out(self) -> None:
-        """Writes the entries that the disk has failed to take before. :raises OSError: it failed again."""
+        """Writes the entries that the disk has failed to take before.
+
+        :raises OSError: it failed again.
+        """
         for index in self._indexes:
             index.write_out()
 
@@ -207,7 +226,8 @@ class AbortedTransactions:
     def load(self, base_offset: int, end_offset: int, checksum: int) -> None:
         """Loads the index of the next segment. `checksum` is from its summary.
 
-        :raises CorruptFileError: the file is damaged or missing. :raises OSError: the disk failed.
+        :raises CorruptFileError: the file is damaged or missing.
+        :raises OSError: the disk failed.
         """
         if checksum == 0:
             return
@@ -221,7 +241,10 @@ class AbortedTransactions:
             self._indexes.append(index)
 
     def discard_unloaded(self, base_offsets: Iterable[int]) -> None:
-        """Removes the files of these segments, unless they were loaded. :raises OSError: the disk failed."""
+        """Removes the files of these segments, unless they were loaded.
+
+        :raises OSError: the disk failed.
+        """
         for base_offset in base_offsets:
             if self._position_of(base_offset) is None:
                 remove_if_present(self._file_system, self._path(base_offset))

@@ -99,7 +99,10 @@ class ProducerSnapshots:
             self._file_system.close(descriptor)
 
     def sync(self, offset: int) -> None:
-        """Call this for a snapshot that no batches on this disk can replace. :raises OSError: the disk failed."""
+        """Call this for a snapshot that no batches on this disk can replace.
+
+        :raises OSError: the disk failed.
+        """
         with suppress(FileNotFoundError):
             sync_file(self._file_system, self.path(offset))
             self._file_system.sync_folder(self._folder)
@@ -151,7 +154,10 @@ class ProducerSnapshots:
         return next((states for states in earlier if states is not None), ProducerStates(Offset(start_offset)))
 
     def verify(self, offset: int) -> bool:
-        """True if an intact snapshot is at `offset`. It removes a damaged one. :raises OSError: the disk failed."""
+        """True if an intact snapshot is at `offset`. It removes a damaged one.
+
+        :raises OSError: the disk failed.
+        """
         return offset in self._offsets and self._read(offset) is not None
 
     def _read(self, offset: int) -> ProducerStates | None:

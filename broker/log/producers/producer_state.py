@@ -111,8 +111,8 @@ class ProducerStates:
         before, returns it with its offsets. `is_first_leader`: the partition has had no other leader epoch.
         `transaction_version`: of the protocol that the producer uses, if the batch is transactional.
 
-        :raises OutOfOrderSequenceNumberError: sequences are missing before it, or it is a duplicate older than the
-        last five.
+        :raises OutOfOrderSequenceNumberError: sequences are missing before it, or it is a duplicate older than the last
+            five.
         :raises InvalidProducerEpochError: a newer epoch of this producer was seen.
         :raises InvalidRecordError: it has a producer id but no sequence.
         :raises InvalidTxnStateError: it is not transactional, but a transaction of this producer is open.
@@ -311,7 +311,10 @@ class ProducerStates:
 
     @classmethod
     def decode(cls, data: bytes, end_offset: Offset) -> ProducerStates:
-        """Reads a snapshot taken at `end_offset`. :raises CorruptFileError: see `decode_snapshot`."""
+        """Reads a snapshot taken at `end_offset`.
+
+        :raises CorruptFileError: see `decode_snapshot`.
+        """
         states = cls(end_offset)
         states._entries, forgotten_up_to = decode_snapshot(data)
         states.forgotten_up_to = ANY_PRODUCER if forgotten_up_to is None else forgotten_up_to

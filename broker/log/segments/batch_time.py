@@ -28,7 +28,7 @@ def first_record_at(
     """A `FindFirst` that blocks until it is done.
 
     :raises CorruptRecordError, UnsupportedCompressionTypeError: the records cannot be read, though the batch passed its
-    CRC.
+        CRC.
     :raises InvalidRecordError: they would take too much memory.
     """
     from_header = search_header(header, timestamp_ms, offset_min)

@@ -42,13 +42,19 @@ class IndexFile:
         return index
 
     def load(self) -> None:
-        """Loads the entries into memory. :raises CorruptFileError, OSError: as `loaded`."""
+        """Loads the entries into memory.
+
+        :raises CorruptFileError, OSError: as `loaded`.
+        """
         if self._entries is None:
             self._load()
 
     @property
     def loaded(self) -> bytearray:
-        """The bytes of the entries. :raises CorruptFileError: the file is missing or is not an index."""
+        """The bytes of the entries.
+
+        :raises CorruptFileError: the file is missing or is not an index.
+        """
         if self._entries is None:
             self._load()
         assert self._entries is not None
@@ -93,7 +99,10 @@ class IndexFile:
         return data
 
     def expect(self, size: int, checksum: int) -> None:
-        """Takes what a summary says of the file. :raises CorruptFileError: it is missing or has another size."""
+        """Takes what a summary says of the file.
+
+        :raises CorruptFileError: it is missing or has another size.
+        """
         status = self._file_system.status(self.path)
         if status is None:
             raise CorruptFileError(f"{self.path} is missing")
@@ -102,13 +111,20 @@ class IndexFile:
         self._written, self._checksum = size, checksum
 
     def fingerprint(self) -> tuple[int, int]:
-        """Returns size and checksum of a file with all entries. :raises CorruptFileError, OSError: as `load`."""
+        """Returns size and checksum of a file with all entries.
+
+        :raises CorruptFileError, OSError: as `load`.
+        """
         if self._checksum is None or (self._entries is not None and self._written != len(self._entries)):
             return len(self.loaded), crc32c(self.loaded)
         return self._written, self._checksum
 
     def verify(self) -> None:
-        """Reads the file again. :raises CorruptFileError: it is not what was written. :raises OSError: see `load`."""
+        """Reads the file again.
+
+        :raises CorruptFileError: it is not what was written.
+        :raises OSError: see `load`.
+        """
         if self._written >= 0:
             self._read()
 
@@ -132,7 +148,10 @@ class IndexFile:
             self._entries = None
 
     def write_out(self) -> None:
-        """Writes new entries to the file. :raises OSError: the disk failed; it is safe to call this again."""
+        """Writes new entries to the file.
+
+        :raises OSError: the disk failed; it is safe to call this again.
+        """
         entries = self._entries
         if entries is None or self._written == len(entries):
             return
@@ -150,13 +169,18 @@ class IndexFile:
 
     def empty_half_written(self) -> None:
         """Empties a file that `write_out` wrote only in part: the next start detects an empty index, but not a short
-        one. The entries in memory stay. :raises OSError: the disk failed.
+        one. The entries in memory stay.
+
+        :raises OSError: the disk failed.
         """
         if self._entries is not None and self._written != len(self._entries):
             self._empty_file()
 
     def sync(self) -> None:
-        """Returns once the file is on the disk. :raises OSError: the disk failed."""
+        """Returns once the file is on the disk.
+
+        :raises OSError: the disk failed.
+        """
         if not self.synced:
             self.synced = True  # first, because new entries may be written while this thread waits
             try:

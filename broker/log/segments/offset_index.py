@@ -23,7 +23,9 @@ class OffsetIndex(IndexFile):
 
     def lookup(self, offset: int) -> tuple[int | None, int]:
         """Returns where to start searching for `offset`: (last offset of the batch there, its position), or (None, 0)
-        for the start of the segment. :raises CorruptFileError: the file is damaged.
+        for the start of the segment.
+
+        :raises CorruptFileError: the file is damaged.
         """
         slot = self._slot(offset)
         if slot < 0:

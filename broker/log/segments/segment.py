@@ -147,7 +147,10 @@ class Segment:
         return self._path(SUMMARY_SUFFIX)
 
     def remove_summary(self, *, even_if_unknown: bool = False) -> None:
-        """Call this before its batches change. :raises OSError: the disk failed."""
+        """Call this before its batches change.
+
+        :raises OSError: the disk failed.
+        """
         if self.summary is not None or even_if_unknown:
             remove_if_present(self._file_system, self.summary_path)
             self.summary = None
@@ -280,7 +283,10 @@ class Segment:
             write_all(self._file_system, self._descriptor, memoryview(data)[written:], self.size + written)
 
     def cut_back(self) -> None:
-        """Removes the data of a failed append. :raises OSError: that failed too."""
+        """Removes the data of a failed append.
+
+        :raises OSError: that failed too.
+        """
         self._file_system.truncate(self.descriptor(), self.size)
 
     def note(self, position: int, size: int, last_offset: int, max_timestamp: int) -> None:
@@ -340,12 +346,18 @@ class Segment:
         return self.offset_index.synced and self.time_index.synced
 
     def sync_indexes(self) -> None:
-        """Returns once the index files are on the disk. :raises OSError: the disk failed."""
+        """Returns once the index files are on the disk.
+
+        :raises OSError: the disk failed.
+        """
         self.offset_index.sync()
         self.time_index.sync()
 
     def load_indexes(self) -> None:
-        """Loads both indexes into memory. :raises CorruptFileError: a file is missing or is not an index."""
+        """Loads both indexes into memory.
+
+        :raises CorruptFileError: a file is missing or is not an index.
+        """
         self.offset_index.load()
         self.time_index.load()
         self.indexes_unloaded = False
@@ -471,7 +483,8 @@ class Segment:
         """Returns (position, base offset) of the batch that holds `offset` or, in a gap, of the next one; None if the
         segment ends before it.
 
-        :raises CorruptFileError: the index is wrong. :raises DamagedBatchError: a batch on the way is damaged.
+        :raises CorruptFileError: the index is wrong.
+        :raises DamagedBatchError: a batch on the way is damaged.
         """
         indexed_last, position = self.offset_index.lookup(offset)
         expected = self.base_offset
@@ -529,7 +542,10 @@ class Segment:
                 self._largest = (header.newest_timestamp, header.last_offset)
 
     def rebuild_indexes(self, has_gaps: bool) -> None:
-        """Rebuilds both indexes from the batches that are intact. :raises OSError: the old indexes are kept."""
+        """Rebuilds both indexes from the batches that are intact.
+
+        :raises OSError: the old indexes are kept.
+        """
         old = self.offset_index, self.time_index, self._largest, self._bytes_since_index_entry
         self.offset_index, self.time_index = self.offset_index.successor(), self.time_index.successor()
         self._forget_indexed()

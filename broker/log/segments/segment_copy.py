@@ -31,7 +31,8 @@ def copy_segment(
     `source` is the descriptor of `old`, which does not grow any more. Damage is copied as it is, with zeros for what
     cannot be read.
 
-    :raises OSError: the disk failed. :raises DamagedBatchError: more of `old` is unreadable than was known.
+    :raises OSError: the disk failed.
+    :raises DamagedBatchError: more of `old` is unreadable than was known.
     """
 
     def scan_of(descriptor: int, size: int) -> SegmentScan:

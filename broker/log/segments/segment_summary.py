@@ -60,7 +60,9 @@ class SegmentSummary(NamedTuple):
 
 
 def read_summary(file_system: FileSystem, path: str) -> SegmentSummary:
-    """:raises CorruptFileError: the file is missing or damaged. :raises OSError: see `read_small_file`."""
+    """:raises CorruptFileError: the file is missing or damaged.
+    :raises OSError: see `read_small_file`.
+    """
     try:
         data = read_checked(file_system, path)
         version, topic_id, *numbers = _FIELDS.unpack_from(data)

@@ -32,7 +32,8 @@ _GROUP_BYTES: Final = 256 * _ENTRY.size
 def scan_index(file_system: FileSystem, path: str, size: int, checksums: Sequence[int]) -> Iterator[AbortMarker]:
     """Yields the entries of a file that had this size and these checksums. Others may add more meanwhile.
 
-    :raises OSError: the disk failed. :raises CorruptFileError: the file is damaged.
+    :raises OSError: the disk failed.
+    :raises CorruptFileError: the file is damaged.
     """
     for position, checksum in zip(range(0, size, _GROUP_BYTES), checksums, strict=True):
         data = _pread(file_system, path, position, min(_GROUP_BYTES, size - position))
@@ -139,7 +140,10 @@ class TransactionIndex:
         self.size += len(markers) * _ENTRY.size
 
     def write_out(self) -> None:
-        """Writes the entries that are not in the file yet. :raises OSError: the disk failed; call this again later."""
+        """Writes the entries that are not in the file yet.
+
+        :raises OSError: the disk failed; call this again later.
+        """
         data = self._unwritten
         if not data:
             return
@@ -153,7 +157,10 @@ class TransactionIndex:
         self._unwritten = bytearray()
 
     def sync(self) -> None:
-        """Returns once the file is on the disk; may be called in a thread. :raises OSError: the disk failed."""
+        """Returns once the file is on the disk; may be called in a thread.
+
+        :raises OSError: the disk failed.
+        """
         if self.synced or self.removed:
             return
         self.synced = True  # first, because new entries may be written while this thread waits
@@ -168,7 +175,8 @@ class TransactionIndex:
     def truncate_to(self, offset: int) -> None:
         """Removes the entries of markers at or after `offset`, and the file if none is left.
 
-        :raises OSError: the disk failed. :raises CorruptFileError: the file is damaged.
+        :raises OSError: the disk failed.
+        :raises CorruptFileError: the file is damaged.
         """
         group = bisect_left(self._marker_offsets, offset)
         if group == len(self._marker_offsets):
@@ -192,7 +200,10 @@ class TransactionIndex:
                 self._file_system.close(descriptor)
 
     def remove(self) -> None:
-        """Removes the file. :raises OSError: the disk failed."""
+        """Removes the file.
+
+        :raises OSError: the disk failed.
+        """
         self.removed = True
         remove_if_present(self._file_system, self._path)
 
@@ -201,7 +212,8 @@ class TransactionIndex:
     def load(self, end_offset: int) -> None:
         """Reads the file of a segment that ends at `end_offset`, and checks every entry.
 
-        :raises CorruptFileError: it cannot be the index of that segment. :raises OSError: the disk failed.
+        :raises CorruptFileError: it cannot be the index of that segment.
+        :raises OSError: the disk failed.
         """
         previous = self.base_offset - 1
         status = self._file_system.status(self._path)
@@ -216,7 +228,11 @@ class TransactionIndex:
             self._note(markers, data)
 
     def verify(self) -> None:
-        """Reads the file again. :raises CorruptFileError: it is damaged. :raises OSError: the disk failed."""
+        """Reads the file again.
+
+        :raises CorruptFileError: it is damaged.
+        :raises OSError: the disk failed.
+        """
         for group in range(len(self._checksums)):
             self._read_group(group)
 
@@ -224,7 +240,8 @@ class TransactionIndex:
         """Adds the transactions to `found` that have records from `start` to `end` and a marker in this segment, at or
         after `start`. Returns True if no later segment can have more of them.
 
-        :raises CorruptFileError: the file was damaged since it was loaded. :raises OSError: the disk failed.
+        :raises CorruptFileError: the file was damaged since it was loaded.
+        :raises OSError: the disk failed.
         """
         groups = []
         is_last = False

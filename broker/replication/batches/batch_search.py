@@ -65,7 +65,10 @@ class BatchSearch:
         return next((found for found in search(header, records, timestamp_ms, offset_min) if found is not None), None)
 
     async def search_aside(self, unsearched: UnsearchedBatch) -> None:
-        """Searches a large batch while other requests are served. :raises KafkaError: see `first_record_at`."""
+        """Searches a large batch while other requests are served.
+
+        :raises KafkaError: see `first_record_at`.
+        """
         header, timestamp_ms, offset_min = unsearched.header, unsearched.timestamp_ms, unsearched.offset_min
         found = None
         records = await in_thread(lambda: records_of(unsearched.batch, header))

@@ -21,7 +21,10 @@ _READ_BYTES: Final = 256 * 1024
 
 
 async def fits_removals(log: PartitionLog, damaged: DamagedRange, piece: Piece) -> bool:
-    """True if the log is consistent with this piece in it. :raises KafkaStorageError: the disk failed."""
+    """True if the log is consistent with this piece in it.
+
+    :raises KafkaStorageError: the disk failed.
+    """
     if piece.next_offset == damaged.end_offset and len(piece.records) == damaged.end_position - damaged.position:
         return True  # both replicas have kept the same batches there
     open_in_piece: set[int] = set()

@@ -136,7 +136,10 @@ class ReplicaFetcher:
         )
 
     async def _fetch(self) -> None:
-        """One stream, until it breaks. :raises NetworkError: always, at the end."""
+        """One stream, until it breaks.
+
+        :raises NetworkError: always, at the end.
+        """
         stream = self._transport.open(self.endpoint)
         writer: asyncio.Task[None] | None = None
         try:

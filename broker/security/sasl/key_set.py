@@ -37,7 +37,10 @@ class _NoRedirect(urllib.request.HTTPRedirectHandler):
 
 
 def read_url(url: str) -> bytes:
-    """Reads an address, within limits. :raises OSError: that is not possible"""
+    """Reads an address, within limits.
+
+    :raises OSError: that is not possible
+    """
     opener = urllib.request.build_opener(_NoRedirect())
     with opener.open(url, timeout=_TIMEOUT_SECONDS) as response:
         data: bytes = response.read(_BYTES_MAX + 1)

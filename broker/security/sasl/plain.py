@@ -85,7 +85,10 @@ class JaasPlainExchange:
 
 
 def _user_and_password(token: bytes) -> tuple[str, str]:
-    """Neither is empty. :raises LoginError: the token has another form"""
+    """Neither is empty.
+
+    :raises LoginError: the token has another form
+    """
     if len(token) > _TOKEN_BYTES_MAX:
         raise LoginError(f"a token of {len(token)} bytes")
     try:

@@ -149,7 +149,10 @@ def has_signature_of(key: Json, token: SignedToken) -> bool:
 
 
 def _public_members(key: Json, algorithm: str) -> dict[str, Any]:
-    """The key as PyJWT needs it. :raises ValueError: its curve is not that of the algorithm"""
+    """The key as PyJWT needs it.
+
+    :raises ValueError: its curve is not that of the algorithm
+    """
     from jwt.utils import base64url_decode, base64url_encode
 
     if algorithm not in _CURVES:

@@ -129,7 +129,10 @@ class GroupMember:
         return ConsumerGroupMetadata(self.group_id, machine.generation_id, machine.member_id, instance_id)
 
     def metadata_for_commit(self) -> ConsumerGroupMetadata:
-        """Returns the membership for a commit. :raises CommitFailedError: there is none, or the group is rebalancing"""
+        """Returns the membership for a commit.
+
+        :raises CommitFailedError: there is none, or the group is rebalancing
+        """
         if self.topics is None:
             # Partitions from assign(): committed outside of the group protocol.
             return ConsumerGroupMetadata(self.group_id)

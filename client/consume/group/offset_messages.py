@@ -82,7 +82,10 @@ def checked_partition(given: object, method: str) -> TopicPartition:
 
 
 def fetched_offsets(response: pb.OffsetFetchResponse) -> dict[TopicPartition, OffsetAndMetadata]:
-    """Returns the offsets in a response. :raises KafkaError: the first error in it"""
+    """Returns the offsets in a response.
+
+    :raises KafkaError: the first error in it
+    """
     if response.error_code:
         raise error_for(response.error_code)
     found = {}

@@ -313,7 +313,10 @@ class GroupOffsets:
     async def fetch(
         self, partitions: Collection[TopicPartition], timeout_ms: float
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Returns the committed offsets. Partitions without one are left out. :raises KafkaError: see `retrying`"""
+        """Returns the committed offsets. Partitions without one are left out.
+
+        :raises KafkaError: see `retrying`
+        """
         request = pb.OffsetFetchRequest(
             group_id=self._coordinator.name,
             partitions=[cmd.TopicPartitionReference(topic=topic, partition=number) for topic, number in partitions],

@@ -89,7 +89,9 @@ class Rebalance:
         return is_new and bool(self._unannounced)
 
     def poll(self) -> Steps:
-        """Does what the group currently needs. :raises KafkaError: the membership has ended, or a listener failed
+        """Does what the group currently needs.
+
+        :raises KafkaError: the membership has ended, or a listener failed
 
         The error of a listener is raised after the step is complete, so the assignment is correct in any case.
         """

@@ -96,7 +96,10 @@ class GroupTopics:
         }
 
     def assignor(self, name: str) -> Assignor:
-        """Returns the assignor with this name. :raises ConsumerProtocolError: the consumer does not have it"""
+        """Returns the assignor with this name.
+
+        :raises ConsumerProtocolError: the consumer does not have it
+        """
         for assignor in self._config.partition_assignment_strategy:
             if assignor.name == name:
                 return assignor

@@ -66,7 +66,10 @@ class TransactionalReads:
             }
 
     def group_metadata(self) -> ConsumerGroupMetadata:
-        """Returns the current membership. :raises CommitFailedError: the consumer is not a member any more"""
+        """Returns the current membership.
+
+        :raises CommitFailedError: the consumer is not a member any more
+        """
         if self._member.topics is None:
             return ConsumerGroupMetadata(self._member.group_id)  # partitions from assign()
         metadata = self._member.metadata

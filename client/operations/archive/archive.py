@@ -223,7 +223,10 @@ class Archive:
             _write_atomically(self.folder / _MANIFEST_COPY, text)
 
     def read_credentials(self) -> list[StoredCredential]:
-        """Empty if the backup has none. :raises KafkaConfigurationError: they cannot be read"""
+        """Empty if the backup has none.
+
+        :raises KafkaConfigurationError: they cannot be read
+        """
         path = self.folder / CREDENTIALS
         check_plain(path)
         try:

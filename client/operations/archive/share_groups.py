@@ -18,7 +18,10 @@ ShareRow = tuple[str, int, int, list[list[int]]]
 
 
 async def read_share_group(admin: AsyncAdmin, group_id: str, topics: Collection[str]) -> list[ShareRow]:
-    """What the group has stored of these topics. :raises KafkaError: its coordinator does not answer"""
+    """What the group has stored of these topics.
+
+    :raises KafkaError: its coordinator does not answer
+    """
     try:
         snapshots = await admin.list_share_group_snapshots(group_id)
     except GroupIdNotFoundError:  # it was just deleted

@@ -57,7 +57,10 @@ class PartitionWalk:
         return (self._offset - result.first_offset) / max(1, result.end_offset - result.first_offset)
 
     async def begin(self) -> None:
-        """Learns which offsets there are to compare. :raises TopicAuthorizationFailedError: the user may not read"""
+        """Learns which offsets there are to compare.
+
+        :raises TopicAuthorizationFailedError: the user may not read
+        """
         logs = (await self._ask_all(0, 0)).values()
         if not logs:
             return

@@ -41,12 +41,18 @@ def add_connection_options(parser: argparse.ArgumentParser, *file_options: str) 
 
 
 def read_properties(path: Path | str | None) -> dict[str, str]:
-    """Reads a client.properties, if one is named. :raises KafkaConfigurationError, OSError: it cannot be read"""
+    """Reads a client.properties, if one is named.
+
+    :raises KafkaConfigurationError, OSError: it cannot be read
+    """
     return parse_properties(Path(path).read_text("utf-8")) if path else {}
 
 
 def pairs(texts: Iterable[str]) -> dict[str, str]:
-    """Reads KEY=VALUE texts. :raises KafkaConfigurationError: one has another form"""
+    """Reads KEY=VALUE texts.
+
+    :raises KafkaConfigurationError: one has another form
+    """
     found = {}
     for text in texts:
         key, equals, value = text.partition("=")
@@ -112,7 +118,10 @@ class ClientSettings:
         return protocol
 
     def tls(self) -> ssl.SSLContext | None:
-        """None without TLS. :raises KafkaConfigurationError: a store cannot be used"""
+        """None without TLS.
+
+        :raises KafkaConfigurationError: a store cannot be used
+        """
         if not self.protocol.endswith("SSL"):
             return None
         from ....transport.tls.certificates import Certificates
@@ -135,7 +144,10 @@ class ClientSettings:
         )
 
     def login(self) -> Login | None:
-        """None without SASL. :raises KafkaConfigurationError: the mechanism is not known, or user or password"""
+        """None without SASL.
+
+        :raises KafkaConfigurationError: the mechanism is not known, or user or password
+        """
         if not self.protocol.startswith("SASL"):
             return None
         mechanism = self.properties.get("sasl.mechanism", "GSSAPI")

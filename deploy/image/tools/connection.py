@@ -74,7 +74,10 @@ class Connection:
         self._socket.close()
 
     def call(self, request: Any, response: type[Response]) -> Response:
-        """Sends a request of kio, and returns the response. :raises OSError: there is none"""
+        """Sends a request of kio, and returns the response.
+
+        :raises OSError: there is none
+        """
         try:
             return kafka_call(self._socket, request, response, _RESPONSE_BYTES_MAX)
         except (EOFError, ValueError):
@@ -86,7 +89,10 @@ class Connection:
         return self.call(request, MetadataResponse)
 
     def to_broker(self, broker_id: int) -> Connection:
-        """A new connection, to the address that this broker advertises. :raises KafkaError, OSError: it is down"""
+        """A new connection, to the address that this broker advertises.
+
+        :raises KafkaError, OSError: it is down
+        """
         for broker in self.cluster.brokers:
             if broker.node_id == broker_id:
                 return Connection(self._settings, BrokerAddress(broker.host, broker.port))

@@ -46,7 +46,10 @@ class FetchRequest(NamedTuple):
 def read_request(
     frame: bytearray, position: int, version: int, client_limit: ClientLimit | None = None
 ) -> FetchRequest:
-    """Decodes a request. :raises WireError: the bytes are not a fetch request."""
+    """Decodes a request.
+
+    :raises WireError: the bytes are not a fetch request.
+    """
     flexible = version >= FLEXIBLE
     cursor = WireReader(frame, position, flexible, client_limit=client_limit)
     replica_id = cursor.int32() if version < 15 else -1
