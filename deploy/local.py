@@ -14,7 +14,7 @@ A test can afford a cluster of its own, because the next one starts while it run
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
@@ -66,6 +66,9 @@ class LocalCluster:
                 cluster.kill(cluster.leader_of("orders"))
                 producer.send("orders", b"milk", partition=0).get()
     """
+
+    _before_disruption: tuple[Callable[[], object], ...] = ()
+    """The test kit's last chance to ask the brokers about their clients, before one is killed, stopped or paused."""
 
     def __init__(
         self,
@@ -314,6 +317,7 @@ class LocalCluster:
 
         :raises ClusterStateError: a node did not stop in time and was killed
         """
+        self._announce_disruption()
         self._forget_connections()
         killed = self._processes.stop_all(timeout_s=timeout_s)
         if killed:
@@ -355,11 +359,13 @@ class LocalCluster:
     def kill(self, node: int | str) -> None:
         """Kills a node with SIGKILL and waits until its process has ended."""
         spec = self._layout.node(node)
+        self._announce_disruption()
         self._processes.kill(spec)
         self._forget(spec)
 
     def pause(self, node: int | str) -> None:
         """Pauses a node with SIGSTOP. It keeps its connections but does nothing."""
+        self._announce_disruption()
         self._processes.pause(self._layout.node(node))
 
     def resume(self, node: int | str) -> None:
@@ -383,6 +389,7 @@ class LocalCluster:
         :raises ClusterStateError: it did not stop in time and was killed
         """
         spec = self._layout.node(node)
+        self._announce_disruption()
         self._forget(spec)
         if not self._processes.stop(spec, timeout_s=timeout_s):
             raise ClusterStateError(f"killed {spec.process}, because it did not stop within {timeout_s:g} s")
@@ -530,6 +537,10 @@ class LocalCluster:
         if self._known_users is None:
             self._known_users = ClusterUsers(self._layout, lambda: self.observer)
         return self._known_users
+
+    def _announce_disruption(self) -> None:
+        for call in self._before_disruption:
+            call()
 
     def _forget(self, spec: NodeSpec) -> None:
         if self._observer is not None:

@@ -16,7 +16,9 @@ Member = tuple[str, str]
 """Group id and member id."""
 
 
-def absent_members(looks: Collection[Mapping[str, Any]]) -> tuple[dict[Member, str], list[Member]]:
+def absent_members(
+    looks: Collection[Mapping[str, Any]], quiet_ms_max: float = HEARTBEAT_MS_MAX
+) -> tuple[dict[Member, str], list[Member]]:
     """Returns the members that are "closed" or "held", and those of which it is too early to tell."""
     requests = sorted(
         (began, group, member, state) for look in looks for group, member, began, state in look["members"]
@@ -26,7 +28,7 @@ def absent_members(looks: Collection[Mapping[str, Any]]) -> tuple[dict[Member, s
     unknown: list[Member] = []
     for group, member, quiet_ms, is_connected in (each for look in looks for each in look["coordinated"]):
         state = last_states.get((group, member), "moved")
-        if state == "moved" and is_connected is None and quiet_ms < HEARTBEAT_MS_MAX:
+        if state == "moved" and is_connected is None and quiet_ms < quiet_ms_max:
             unknown.append((group, member))
         elif state in ("closed", "held"):
             absent[group, member] = state

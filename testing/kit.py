@@ -106,7 +106,7 @@ class Kit(Assertions):
         self.aio = AsyncKit(self)
         """The same calls for async code: `await klamm.aio.group("billing").wait_caught_up()`."""
         self._client = KitClient(self.cluster)
-        self._programs = Programs(self._client, self.time, self.environment)
+        self._programs = Programs(self._client, self.environment)
         self._faults = Faults(self._client, self._programs)
         self._watch = Watch()
         self._warnings = WarningFinder(self.cluster)

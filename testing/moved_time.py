@@ -79,7 +79,8 @@ class MovedTime:
         __tracebackhide__ = True
         looks, absent = self._look(timeout_s)
         members = [member for member, state in absent.items() if state == "closed"]
-        if (producers := closed_producers(looks.values())) or members:
+        producers = dict.fromkeys(closed_producers(looks.values()), _now_ms(looks))
+        if producers or members:
             self._settle("time_apply", {"dead_members": members, "dead_producers": producers}, timeout_s)
 
     def forget(self) -> None:

@@ -24,6 +24,16 @@ _WATCHDOG: Final = 'read -r line || kill -s KILL -- "-$0"'
 """The watchdog's script. Its read fails when the owner has ended without writing a line."""
 
 
+def ports_of(pid: int) -> set[int]:
+    """Returns the local ports of the TCP connections of a process, or none if it has ended."""
+    try:
+        process = psutil.Process(pid)
+        connections = getattr(process, "net_connections", None) or process.connections  # before psutil 6
+        return {connection.laddr.port for connection in connections("tcp") if connection.raddr}
+    except psutil.Error:
+        return set()
+
+
 class ProcessTree:
     """Starts the command at once, with both of its outputs in `output`.
 
@@ -80,12 +90,7 @@ class ProcessTree:
 
     def ports(self) -> set[int]:
         """Returns the local ports of the TCP connections of all its processes."""
-        found: set[int] = set()
-        for process in self._processes():
-            with contextlib.suppress(psutil.Error):
-                connections = getattr(process, "net_connections", None) or process.connections  # before psutil 6
-                found.update(each.laddr.port for each in connections("tcp") if each.raddr)
-        return found
+        return {port for process in self._processes() for port in ports_of(process.pid)}
 
     def _runs_in_session(self, process: psutil.Process) -> bool:
         try:

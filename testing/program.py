@@ -50,10 +50,10 @@ class Program:
         cwd: str | os.PathLike[str] | None,
         restart: bool,
         waits: Waits,
-        end_sessions: Callable[[], object],
+        end_sessions: Callable[[int], object],
         fault_hits: Callable[[], int],
     ) -> None:
-        """Users call `klamm.run`. `end_sessions` is called after a process has died; `fault_hits` counts all faults."""
+        """Users call `klamm.run`. `end_sessions` gets the pid of a dead process; `fault_hits` counts all faults."""
         if callable(command):
             raise TypeError('klamm.run starts a process: give it a command like ["python", "app.py"], not a function')
         self._command = shlex.split(command) if isinstance(command, str) else [str(word) for word in command]
@@ -250,7 +250,7 @@ class Program:
             if self._while_down is not None:
                 self._while_down()
             if not self._is_closed:
-                self._end_sessions()
+                self._end_sessions(tree.pid)
         finally:
             with self._changed:
                 self._changed.notify_all()

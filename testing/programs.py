@@ -2,29 +2,26 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from typing import Final
 
 from ..deploy.machine.errors import DeployError
 from ..faults.seen_request import SeenRequest
-from ..proto.errors import KafkaError
 from .kit_client import KitClient
-from .moved_time import MovedTime
+from .process_tree import ports_of
 from .program import Command, Program, ProgramError
-from .waiting import wait_for
-
-_USUAL_TIMEOUT_SECONDS: Final = 60
-"""The clients' default for `transaction.timeout.ms`."""
+from .program_sessions import ProgramSessions
 
 
 class Programs:
     """The programs of one kit."""
 
-    def __init__(self, client: KitClient, time: MovedTime, variables: Callable[[], Mapping[str, str]]) -> None:
-        self._client, self._time, self._variables = client, time, variables
+    def __init__(self, client: KitClient, variables: Callable[[], Mapping[str, str]]) -> None:
+        self._client = client
+        self._variables = variables
+        self._sessions: ProgramSessions | None = None
         self.all: list[Program] = []
         self._kept: list[Program] = []
         client.waits.checks.append(self._check)
@@ -45,6 +42,8 @@ class Programs:
             end_sessions=self._end_sessions,
             fault_hits=self._fault_hits,
         )
+        if self._sessions is None and self._client.cluster.layout.is_testing:
+            self._sessions = ProgramSessions(self._client.cluster, self._pids_by_port)
         program.start()
         self.all = [*self.all, program]
         return program
@@ -94,6 +93,9 @@ class Programs:
         self.all = [program for program in self.all if program not in programs]
         for program in programs:
             program.close()
+        if self._sessions is not None and not self.all:
+            self._sessions.close()
+            self._sessions = None
 
     def _check(self) -> None:
         __tracebackhide__ = True
@@ -106,22 +108,14 @@ class Programs:
         except DeployError:  # the cluster of `Kit.attach` was stopped
             return 0
 
-    def _end_sessions(self) -> None:
-        """Spares the test the wait for the timeouts of a process that has ended.
+    def _end_sessions(self, pid: int) -> None:
+        if (sessions := self._sessions) is not None:
+            sessions.end_those_of(pid)
 
-        A transaction with a longer timeout than usual is meant to outlast a restart: Flink commits it from its
-        checkpoint, and would lose its records if it were aborted. So then only the usual timeout passes.
-        """
-        # A test may have broken the cluster. The sessions then end by themselves.
-        with contextlib.suppress(DeployError, KafkaError):
-            if wait_for(self._longest_transaction_timeout_s, "the open transactions", 5) > _USUAL_TIMEOUT_SECONDS:
-                self._time.advance(seconds=_USUAL_TIMEOUT_SECONDS, timeout_s=5)
-            else:
-                self._time.end_dead_sessions(timeout_s=5)
-
-    def _longest_transaction_timeout_s(self) -> float:
-        if not any(each.transactional_id for each in self._client.requests()):
-            return 0
-        admin = self._client.admin
-        found = admin.describe_transactions(each.transactional_id for each in admin.list_transactions(("Ongoing",)))
-        return max((each.transaction_timeout_ms / 1000 for each in found.values()), default=0)
+    def _pids_by_port(self) -> dict[int, int]:
+        """Returns the process of each connection that the test itself or one of its programs has."""
+        ports_by_pid = {pid: program.ports() for program in self.all if (pid := program.pid) is not None}
+        ports_by_pid[os.getpid()] = ports_of(os.getpid())
+        # Connections to different brokers can have the same local port, which then identifies nobody.
+        users = Counter(port for ports in ports_by_pid.values() for port in ports)
+        return {port: pid for pid, ports in ports_by_pid.items() for port in ports if users[port] == 1}

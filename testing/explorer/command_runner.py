@@ -48,7 +48,7 @@ class CommandRunner:
             cwd=None,
             restart=False,
             waits=kit._client.waits,
-            end_sessions=lambda: None,
+            end_sessions=lambda _: None,
             fault_hits=lambda: 0,
         )
         try:

@@ -73,7 +73,14 @@ class Clients:
             is_open = request.connection in ports if is_grpc else self._is_connected(request.connection)
             return request.began, state_of(request, is_open, held)
 
+        def connection(request: SeenRequest) -> tuple[float, str, int | None]:
+            return *state(request), request.port
+
         return {
+            "connections": [
+                *([*member, *connection(last.request)] for member, last in self._members.items()),
+                *([None, name, *connection(last.request)] for name, last in self._producers.items()),
+            ],
             "members": [[*member, *state(last.request)] for member, last in self._members.items()],
             "producers": [[name, last.started, *state(last.request)] for name, last in self._producers.items()],
         }

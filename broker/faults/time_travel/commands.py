@@ -15,7 +15,7 @@ import asyncio
 import json
 import logging
 import os
-from collections.abc import Callable, Container
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -108,7 +108,13 @@ class TimeCommands:
         for exchange in tuple(self._agent.exchanges.values()):
             self._clients.saw(exchange.request)
         report = await self._clients.report()
-        return {**report, "coordinated": self._groups.members(), **self._progress([])}
+        return {
+            **report,
+            "coordinated": self._groups.members(),
+            "transactions": open_transactions(self._transactions),
+            "monotonic_s": self._clock.monotonic_ms() / 1000,
+            **self._progress([]),
+        }
 
     async def _apply(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Optional arguments: `advance`, and `dead_members` and `dead_producers`, whose time is over in any case."""
@@ -119,7 +125,7 @@ class TimeCommands:
                 self._files.put(advance := arguments["advance"])
                 self._shares.apply(advance["began_ms"], advance["duration_ms"])
             dead_members = {(group_id, member_id) for group_id, member_id in arguments.get("dead_members", ())}
-            waiting = age_transactions(self._transactions, self._files.advances, arguments.get("dead_producers", ()))
+            waiting = age_transactions(self._transactions, self._files.advances, arguments.get("dead_producers", {}))
             waiting += await self._groups.end_sessions(dead_members)
             waiting += await self._groups.expire_offsets()
             waiting += self._shares.unfinished() + self._delays.apply()
@@ -197,9 +203,10 @@ class DelayTimeTravel:
         return waiting
 
 
-def age_transactions(coordinator: TransactionCoordinator, advances: Advances, dead: Container[str]) -> list[str]:
+def age_transactions(coordinator: TransactionCoordinator, advances: Advances, dead: Mapping[str, int]) -> list[str]:
     """Aborts the transactions whose time is over, and those of the ids in `dead`. Forgets ids that are too old.
 
+    `dead` has a timestamp for each id. A transaction that began later belongs to a successor, and stays open.
     Returns what is not finished yet.
     """
     waiting = []
@@ -208,12 +215,26 @@ def age_transactions(coordinator: TransactionCoordinator, advances: Advances, de
             transaction, metadata = entry.machine, entry.machine.metadata
             if metadata is None:
                 waiting.append(f"the expiry of the transactional id {entry.key} is not replicated")
-            elif (entry.key in dead and metadata.started_ms is not None) or _is_due(metadata, shard, advances):
+            elif _began_by(metadata, dead.get(entry.key, -1)) or _is_due(metadata, shard, advances):
                 now_ms = shard.clock.monotonic_ms()
                 transaction.hurry(now_ms)
                 shard.carry_out(entry, transaction, transaction.tick(now_ms))
                 waiting.append(f"the transactional id {entry.key} is still in the state {metadata.state.title}")
     return waiting
+
+
+def open_transactions(coordinator: TransactionCoordinator) -> list[tuple[str, int, int]]:
+    """Returns the transactional id, the start timestamp and the timeout of each transaction that has not ended."""
+    return [
+        (entry.key, metadata.started_ms, metadata.timeout_ms)
+        for shard in coordinator.shards()
+        for entry in shard.entries.values()
+        if (metadata := entry.machine.metadata) is not None and metadata.started_ms is not None
+    ]
+
+
+def _began_by(metadata: TransactionMetadata, timestamp_ms: int) -> bool:
+    return metadata.started_ms is not None and metadata.started_ms <= timestamp_ms
 
 
 def _is_due(metadata: TransactionMetadata, shard: TransactionShard, advances: Advances) -> bool:

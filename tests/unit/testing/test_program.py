@@ -26,7 +26,7 @@ def run() -> Iterator[Run]:
     programs: list[Program] = []
 
     def start(script: str, **given: Any) -> Program:
-        defaults = {"cwd": None, "restart": True, "end_sessions": lambda: None, "fault_hits": lambda: 0}
+        defaults = {"cwd": None, "restart": True, "end_sessions": lambda _: None, "fault_hits": lambda: 0}
         programs.append(Program(["sh", "-c", script], env=os.environ, waits=Waits(), **{**defaults, **given}))
         programs[-1].start()
         return programs[-1]
@@ -75,7 +75,7 @@ def test_a_program_that_is_done_or_unsupervised_stays_down(run: Run, code: int, 
 def test_a_kill_ends_the_sessions_and_all_children(run: Run) -> None:
     ended = []
     daemon = f"{sys.executable} -S -c 'import os, time; os.setsid(); print(os.getpid(), flush=True); time.sleep(600)'"
-    program = run(f"sleep 600 & echo $!; ({daemon} &); wait", end_sessions=lambda: ended.append(True))
+    program = run(f"sleep 600 & echo $!; ({daemon} &); wait", end_sessions=lambda _: ended.append(True))
     pids = eventually(lambda: re.match(r"(\d+)\n(\d+)\n", program.output)).groups()
     program.kill()
     assert (ended, program.is_running, program.crashes) == ([True], False, 0)
@@ -109,7 +109,7 @@ def test_a_missing_folder_is_named(run: Run) -> None:
 
 def test_a_function_is_no_command() -> None:
     with pytest.raises(TypeError, match="give it a command"):
-        Program(print, env={}, cwd=None, restart=True, waits=Waits(), end_sessions=list, fault_hits=int)
+        Program(print, env={}, cwd=None, restart=True, waits=Waits(), end_sessions=str, fault_hits=int)
 
 
 def test_a_program_ends_when_its_owner_is_killed() -> None:
