@@ -1,4 +1,4 @@
-"""The rules for imports that the contracts in pyproject.toml cannot express. `make check` runs these tests, too."""
+"""The rules for imports that the contracts in .importlinter cannot express. `make check` runs these tests, too."""
 
 from __future__ import annotations
 
