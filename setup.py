@@ -182,11 +182,11 @@ def extensions() -> list[Any]:
     files = [str(package / f"{name}.py") for name in MODULES]
     level = "0" if HOW == "quickly" else "2"
     compiling = {"opt_level": level, "debug_level": "0", "multi_file": True}
-    made = list(mypycify([*options, *files], target_dir=str(base / "c"), group_name="klamm", **compiling))
-    for extension in made if os.name == "posix" else ():
+    modules = list(mypycify([*options, *files], target_dir=str(base / "c"), group_name="klamm", **compiling))
+    for extension in modules if os.name == "posix" else ():
         # The modules call each other directly. And a warning of a newer compiler must not stop an installation.
         extension.extra_compile_args = [*extension.extra_compile_args, "-fvisibility=hidden", "-Wno-error"]
-    return made
+    return modules
 
 
 class ParallelBuild(build_ext):

@@ -55,7 +55,7 @@ def frames() -> Iterator[tuple[float, list[list[pyte.screens.Char]]]]:
 
 
 def draw(screen: list[list[pyte.screens.Char]]) -> Image.Image:
-    """One frame. All have the same few colors, which keeps the file small."""
+    """Draws one frame. All have the same few colors, which keeps the file small."""
     fonts = [ImageFont.truetype(name, 13) for name in ("DejaVuSansMono.ttf", "DejaVuSansMono-Bold.ttf")]
     image = Image.new("RGB", (COLUMNS * CELL_WIDTH + 2 * MARGIN, LINES * CELL_HEIGHT + 2 * MARGIN), BACKGROUND)
     pen = ImageDraw.Draw(image)

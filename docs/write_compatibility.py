@@ -120,7 +120,7 @@ def _range(versions: Iterable[int]) -> str:
 
 
 def apis() -> str:
-    """One row for each supported API."""
+    """Returns one row for each supported API."""
     rows = ["| key | API | versions | versions of Kafka 4.4 | notes |", "| --- | --- | --- | --- | --- |"]
     for key, api in sorted(APIS.items()):
         served = range(api.min_version, api.max_version + 1)
@@ -134,7 +134,7 @@ def apis() -> str:
 
 
 def missing() -> str:
-    """The APIs that are not supported, by purpose."""
+    """Returns the APIs that are not supported, by purpose."""
     served = {api.name for api in APIS.values()}
     rows = ["| feature | APIs |", "| --- | --- |"]
     for purpose, names in _MISSING.items():
@@ -146,7 +146,7 @@ def missing() -> str:
 
 
 def defaults() -> str:
-    """The settings whose defaults differ from Kafka's."""
+    """Returns the settings whose defaults differ from Kafka's."""
     rows = ["| setting | Kafka 4 | Klamm | effect |", "| --- | --- | --- | --- |"]
     for name, (of_kafka, in_words, effect) in _DEFAULTS.items():
         key = CONTROLLER_DEFINITION.keys.get(name) or BROKER_DEFINITION.keys[name]

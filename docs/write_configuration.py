@@ -73,28 +73,28 @@ def _table(keys: Iterable[NodeConfigKey[Any]]) -> str:
 
 
 def brokers() -> str:
-    """The settings of brokers, without those of groups, compaction and topics."""
+    """Returns the settings of brokers, without those of groups, compaction and topics."""
     others = STATIC_TOPIC_DEFAULTS | {key.name for key in (*keys_of(GroupConfig), *keys_of(LogCleanerConfig))}
     return _table(key for key in BROKER_DEFINITION.keys.values() if key.name not in others)
 
 
 def groups() -> str:
-    """The settings of the group coordinator."""
+    """Returns the settings of the group coordinator."""
     return _table(keys_of(GroupConfig))
 
 
 def compaction() -> str:
-    """The settings of the log cleaner."""
+    """Returns the settings of the log cleaner."""
     return _table(keys_of(LogCleanerConfig))
 
 
 def controllers() -> str:
-    """The settings of controllers."""
+    """Returns the settings of controllers."""
     return _table(CONTROLLER_DEFINITION.keys.values())
 
 
 def topics() -> str:
-    """The settings of topics, with the names under which brokers and the cluster have defaults for them."""
+    """Returns the settings of topics, with the names under which brokers and the cluster have defaults for them."""
     rows = ["| topic setting | broker setting | default | description |", "| --- | --- | --- | --- |"]
     for key in TOPIC_CONFIG_KEYS.values():
         if key.name not in WITHOUT_EFFECT:
@@ -107,7 +107,7 @@ def topics() -> str:
 
 
 def throttles() -> str:
-    """The settings that limit how fast brokers copy partitions."""
+    """Returns the settings that limit how fast brokers copy partitions."""
     rows = ["| setting | default | description |", "| --- | --- | --- |"]
     for name in sorted(THROTTLE_KEYS & CLUSTER_CONFIG_KEYS.keys(), reverse=True):
         key = CLUSTER_CONFIG_KEYS[name]
@@ -116,13 +116,13 @@ def throttles() -> str:
 
 
 def kafka_brokers() -> str:
-    """What becomes of each setting of Kafka's brokers and controllers."""
+    """Returns what becomes of each setting of Kafka's brokers and controllers."""
     honoured = BROKER_DEFINITION.keys.keys() | CONTROLLER_DEFINITION.keys.keys() | TRANSLATED
     return _fates({name: None if name in honoured else _known(unsupported(name)) for name in KAFKA_BROKER_SETTINGS})
 
 
 def kafka_topics() -> str:
-    """What becomes of each setting of Kafka's topics."""
+    """Returns what becomes of each setting of Kafka's topics."""
     fates: dict[str, Fate] = {
         **dict.fromkeys(TOPIC_CONFIG_KEYS),
         **{name: Ignored(reason) for name, reason in WITHOUT_EFFECT.items()},
@@ -132,13 +132,13 @@ def kafka_topics() -> str:
 
 
 def kafka_groups() -> str:
-    """What becomes of each setting of Kafka's groups."""
+    """Returns what becomes of each setting of Kafka's groups."""
     assert GROUP_CONFIG_KEYS.keys() - KLAMM_GROUP_KEYS == KAFKA_GROUP_SETTINGS
     return _fates({name: unsupported_for_groups(name) for name in KAFKA_GROUP_SETTINGS})
 
 
 def group_settings() -> str:
-    """The settings of single groups."""
+    """Returns the settings of single groups."""
     rows = ["| setting | default | limits, by default | description |", "| --- | --- | --- | --- |"]
     for name, key in GROUP_CONFIG_KEYS.items():
         if name not in INTERNAL_GROUP_KEYS and unsupported_for_groups(name) is None:
@@ -153,7 +153,7 @@ def group_settings() -> str:
 
 
 def dynamic() -> str:
-    """The settings in a broker's file that can change while it runs, by their scope."""
+    """Returns the settings in a broker's file that can change while it runs, by their scope."""
     scopes: dict[str, list[str]] = {}
     for name in sorted(BROKER_DEFINITION.keys.keys() - CLUSTER_CONFIG_KEYS.keys()):
         if name in STORE_KEYS:
@@ -203,5 +203,5 @@ def page(text: str) -> str:
 
 
 if __name__ == "__main__":
-    for each in PAGES:
-        each.write_text(page(each.read_text(encoding="utf-8")), encoding="utf-8")
+    for path in PAGES:
+        path.write_text(page(path.read_text(encoding="utf-8")), encoding="utf-8")

@@ -65,7 +65,7 @@ async def place_order(order: Order):
 
 @app.get("/totals")
 async def get_totals():
-    """The totals follow the topic, so a new order shows a moment after its response."""
+    """Returns the totals. The totals follow the topic, so a new order shows a moment after its response."""
     return totals
 
 

@@ -26,7 +26,7 @@ def take_a_share(name, both_have_joined):
     with join_group() as consumer:
         while not 0 < len(consumer.assignment()) < PARTITIONS:
             consumer.poll(100)  # a member joins, and takes part in a rebalance, only while it polls
-        print(f"{name} has partitions {sorted(each.partition for each in consumer.assignment())}\n", end="")
+        print(f"{name} has partitions {sorted(assigned.partition for assigned in consumer.assignment())}\n", end="")
         both_have_joined.wait()
 
 

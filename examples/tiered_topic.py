@@ -18,7 +18,7 @@ def write(servers, numbers):
 
 
 def read(servers):
-    """A consumer does not know which records come from the bucket."""
+    """Reads the topic. A consumer does not know which records come from the bucket."""
     with Consumer("events", bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:
         end = consumer.end_offsets([EVENTS])[EVENTS]
         return [int(next(consumer).value) for _ in range(end)]

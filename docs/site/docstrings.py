@@ -32,40 +32,40 @@ class KlammDocstrings(griffe.Extension):
     """Prepares the classes and functions that the pages ask for."""
 
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
-        """Called when all modules are read."""
+        """Prepares the documented objects, once Griffe has read all modules."""
         # Griffe would write the constructors of dataclasses only later, when their fields are gone.
         griffe.DataclassesExtension().on_package(pkg=pkg)
         objects = {path: _real(pkg[path.removeprefix("klamm.")]) for path in documented()}
-        objects = {path: each for path, each in objects.items() if not each.parent.is_class}
+        objects = {path: subject for path, subject in objects.items() if not subject.parent.is_class}
         self._links = {error.__name__: f"klamm.proto.errors.{error.__name__}" for error in error_classes()}
-        self._links |= {each.name: path for path, each in reversed(objects.items())}
-        classes = {each: documented()[path] for path, each in objects.items() if each.is_class}
-        for each in classes:
-            for owner in (each, *each.mro()):
+        self._links |= {subject.name: path for path, subject in reversed(objects.items())}
+        classes = {subject: documented()[path] for path, subject in objects.items() if subject.is_class}
+        for klass in classes:
+            for owner in (klass, *klass.mro()):
                 _unwrap_methods(owner, pkg)
-        members = [_real(member) for each in classes for member in each.all_members.values()]
-        for each in {*objects.values(), *members}:
-            if each.docstring:
-                each.docstring.value = self._markdown(each.docstring.value)
+        members = [_real(member) for klass in classes for member in klass.all_members.values()]
+        for subject in {*objects.values(), *members}:
+            if subject.docstring:
+                subject.docstring.value = self._markdown(subject.docstring.value)
         # Its example needs Docker, so it is tested with the other samples of that page.
         objects[
             "klamm.testing.container.KlammContainer"
         ].docstring.value += (
             "\n\nThe guide to containers has [an example](../../operations/containers.md#testcontainers)."
         )
-        for path, each in objects.items():
+        for path, subject in objects.items():
             if repeated_methods(path):
-                each.docstring.value += _list_of_repeated_methods(path, each)
+                subject.docstring.value += _list_of_repeated_methods(path, subject)
         # All tables first: a class may inherit its fields from another one here.
-        tables = {each: _table_of_fields(each, left_out) for each, left_out in classes.items()}
-        for each, (table, fields) in tables.items():
-            constructor = each.members.get("__init__")
+        tables = {klass: _table_of_fields(klass, left_out) for klass, left_out in classes.items()}
+        for klass, (table, fields) in tables.items():
+            constructor = klass.members.get("__init__")
             if constructor and constructor.docstring:
                 # mkdocstrings would show it below the table.
-                each.docstring.value += "" if "__init__" in classes[each] else f"\n\n{constructor.docstring.value}"
+                klass.docstring.value += "" if "__init__" in classes[klass] else f"\n\n{constructor.docstring.value}"
                 constructor.docstring = None
             if fields:
-                each.docstring.parsed.append(table)
+                klass.docstring.parsed.append(table)
             for field in fields:
                 field.parent.members.pop(field.name, None)
 
@@ -120,17 +120,20 @@ def _add_twin(member: griffe.Attribute, method: griffe.Function, labels: set[str
 def _table_of_fields(owner: griffe.Class, left_out: list[str]) -> tuple[griffe.DocstringSection, list[Any]]:
     members = [_real(member) for member in {**owner.members, **owner.inherited_members}.values()]
     fields = [
-        each
-        for each in members
-        if each.is_attribute and "property" not in each.labels and each.name[0] != "_" and each.name not in left_out
+        member
+        for member in members
+        if member.is_attribute
+        and "property" not in member.labels
+        and member.name[0] != "_"
+        and member.name not in left_out
     ]
     if owner.module.path == arguments.__name__ and fields:
         declared = arguments._declared(getattr(arguments, owner.name))
-        rows = [_row(each, value=repr(declared[each.name].default)) for each in fields]
+        rows = [_row(field, value=repr(declared[field.name].default)) for field in fields]
         return griffe.DocstringSectionParameters(rows, title="Arguments:"), fields
     if any(str(base).endswith("Enum") for base in owner.bases):
-        return griffe.DocstringSectionText("Members: " + ", ".join(f"`{each.name}`" for each in fields)), fields
-    return griffe.DocstringSectionAttributes([_row(each) for each in fields], title="Attributes:"), fields
+        return griffe.DocstringSectionText("Members: " + ", ".join(f"`{field.name}`" for field in fields)), fields
+    return griffe.DocstringSectionAttributes([_row(field) for field in fields], title="Attributes:"), fields
 
 
 def _spelled_out(annotation: Any, module: griffe.Module) -> Any:
@@ -150,7 +153,7 @@ def _row(field: griffe.Attribute, value: str | None = None) -> Any:
     if isinstance(annotation, griffe.ExprSubscript) and str(annotation.left) == "Annotated":
         annotation = annotation.slice.elements[0]
     if str(annotation) in ("None", "Final") and (constructor := field.parent.members.get("__init__")):
-        given = {each.name: each.annotation for each in constructor.parameters}
+        given = {parameter.name: parameter.annotation for parameter in constructor.parameters}
         annotation = given.get(str(field.value), None if str(annotation) == "Final" else annotation)  # self.key = key
     if annotation is None and isinstance(field.value, griffe.ExprCall) and str(field.value.function)[0].isupper():
         annotation = field.value.function  # self.time = MovedTime(...)
@@ -162,5 +165,8 @@ def _row(field: griffe.Attribute, value: str | None = None) -> Any:
 
 
 def _is_awaited(method: Any) -> bool:
-    """The reads of `AsyncConsumer` are plain methods that return a coroutine."""
+    """Returns True if callers await the method.
+
+    The reads of `AsyncConsumer` are plain methods that return a coroutine.
+    """
     return "async" in method.labels or str(getattr(method, "returns", "")).startswith("Read[")

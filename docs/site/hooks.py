@@ -102,7 +102,10 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
 
 
 def on_page_content(html: str, page: Page, files: Files, **_: Any) -> str:
-    """The theme would load Mermaid from unpkg.com. A site that is built without the script shows a diagram's text."""
+    """Adds the site's own copy of Mermaid to a page that has diagrams.
+
+    The theme would load Mermaid from unpkg.com. A site that is built without the script shows a diagram's text.
+    """
     if 'class="mermaid"' in html and files.get_file_from_path(_MERMAID):
         return f'{html}<script src="{get_relative_url(_MERMAID, page.url)}"></script>{_ARROWHEADS}'
     return html.replace('<pre class="mermaid">', "<pre>")
@@ -115,7 +118,10 @@ def on_post_page(html: str, **_: Any) -> str:
 
 
 def _with_line_breaks(cell: str) -> str:
-    """A long name may break between its words, and a size such as "(30 s)" does not break."""
+    """Marks where the text may break.
+
+    A long name may break between its words, and a size such as "(30 s)" does not break.
+    """
     cell = cell.replace("\\|", "|")  # GitHub needs this backslash even in code
     cell = re.sub(r"(?<=</code> )\((\d+) (\w+)\)", r"(\1&nbsp;\2)", cell)
     return _LONG_NAME.sub(lambda name: re.sub(r"(?<=\w[._,])(?=[A-Za-z])", "<wbr>", name[1] or "") or name[0], cell)

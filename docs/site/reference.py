@@ -49,21 +49,22 @@ class Page(NamedTuple):
 @functools.cache
 def pages() -> dict[str, Page]:
     """Returns the generated pages by their paths in docs/, in the order of the navigation."""
-    found = {each.path: Page(each.title, "\n".join(_api_page(each))) for each in API_PAGES}
+    by_path = {page.path: Page(page.title, "\n".join(_api_page(page))) for page in API_PAGES}
     for context in top_commands():
-        found[f"commands/{context.info_name}"] = Page(context.command_path, "\n".join(_command_page(context)))
-    return {f"reference/{path}.md": page for path, page in found.items()}
+        by_path[f"commands/{context.info_name}"] = Page(context.command_path, "\n".join(_command_page(context)))
+    return {f"reference/{path}.md": page for path, page in by_path.items()}
 
 
 def expand(markdown: str) -> str:
     """Returns an overview page with its lists of pages."""
-    return _PAGES.sub(lambda found: "\n".join(_list_of_pages(found[1])), _NOT_ON_THE_SITE.sub("", markdown))
+    return _PAGES.sub(lambda marker: "\n".join(_list_of_pages(marker[1])), _NOT_ON_THE_SITE.sub("", markdown))
 
 
 def _list_of_pages(section: str) -> list[str]:
     if section == "commands":
         return _table(
-            "command | what it does", (_summary(each, f"commands/{each.info_name}.md") for each in top_commands())
+            "command | what it does",
+            (_summary(command, f"commands/{command.info_name}.md") for command in top_commands()),
         )
     return ["", *(f"* [{page.title}]({page.path}.md) – {page.summary}" for page in SECTIONS[section]), ""]  # noqa: RUF001
 
@@ -86,8 +87,8 @@ def documented() -> dict[str, list[str]]:
 
 def example_in(docstring: str | None) -> str | None:
     """Returns the code of a docstring's example."""
-    found = EXAMPLE.search(inspect.cleandoc(docstring or ""))
-    return found and textwrap.dedent(found[1])
+    match = EXAMPLE.search(inspect.cleandoc(docstring or ""))
+    return match and textwrap.dedent(match[1])
 
 
 def example_of_module(file: str) -> str | None:
@@ -145,7 +146,9 @@ def _admin_methods() -> Iterator[str]:
 
 def error_classes() -> list[type[errors.KafkaError]]:
     """Returns the errors of the SDK, by name."""
-    classes = {each for _, each in inspect.getmembers(errors, inspect.isclass) if issubclass(each, errors.KafkaError)}
+    classes = {
+        klass for _, klass in inspect.getmembers(errors, inspect.isclass) if issubclass(klass, errors.KafkaError)
+    }
     return sorted(classes, key=lambda error: error.__name__)
 
 
@@ -164,7 +167,10 @@ def _directive(path: str, left_out: list[str], heading_level: int) -> str:
 
 
 def _text(plain: str) -> str:
-    """Markdown for a text that was written for a terminal. Options become code, so that no line breaks in them."""
+    """Returns markdown for a text that was written for a terminal.
+
+    Options become code, so that no line breaks in them.
+    """
     parts = re.split(r"(`[^`]+`|(?<![\w-])--[a-z][\w-]*)", " ".join(plain.split()))
     return "".join(
         f"`{part.strip('`')}`" if index % 2 else re.sub(r"([\\*_\[\]|{}])", r"\\\1", part).replace("<", "&lt;")
@@ -257,8 +263,8 @@ def all_commands(context: Any = None) -> Iterator[Any]:
 
 def top_commands() -> list[Any]:
     """Returns the contexts of the commands and groups that follow `klamm`, by name."""
-    found = (each for each in all_commands() if each.parent and not each.parent.parent)
-    return sorted(found, key=lambda context: context.info_name)
+    commands = (command for command in all_commands() if command.parent and not command.parent.parent)
+    return sorted(commands, key=lambda context: context.info_name)
 
 
 def example_of_command(context: Any) -> str:
@@ -277,7 +283,9 @@ def _command_page(top: Any) -> Iterator[str]:
         if context is top and (example := example_of_command(context)):
             yield f'```shell title="Example"\n{example}\n```\n'
         below = [
-            _summary(each, "#" + each.command_path.replace(" ", "-")) for each in contexts if each.parent is context
+            _summary(subcommand, "#" + subcommand.command_path.replace(" ", "-"))
+            for subcommand in contexts
+            if subcommand.parent is context
         ]
         if not below:
             yield f"**Usage:** `{' '.join([path, *command.collect_usage_pieces(context)])}`"

@@ -32,7 +32,7 @@ class RepositoryFiles:
     address: str
 
     def is_always_shown(self, path: str) -> bool:
-        """True for what is a part of the documentation, although it is not in docs/."""
+        """Returns True for what is a part of the documentation, although it is not in docs/."""
         return path in _ALWAYS_SHOWN or path.startswith("examples/")
 
     def shown_for(self, pages: Iterable[str]) -> dict[str, str | bytes]:
@@ -90,7 +90,7 @@ class RepositoryFiles:
     def _markdown(self, path: str) -> str:
         file = self.root / path
         if file.is_dir():
-            names = sorted(each.name for each in file.iterdir() if not each.name.startswith((".", "__")))
+            names = sorted(entry.name for entry in file.iterdir() if not entry.name.startswith((".", "__")))
             return f"# `{path}/`\n\n" + "".join(f"* [`{name}`]({file.name}/{name})\n" for name in names)
         text = file.read_text(encoding="utf-8")
         if file.suffix == ".md":
@@ -99,5 +99,5 @@ class RepositoryFiles:
 
 
 def _is_in_site(path: str) -> bool:
-    """True for the files that MkDocs takes from docs/; `exclude_docs` in mkdocs.yml names the others."""
+    """Returns True for the files that MkDocs takes from docs/; `exclude_docs` in mkdocs.yml names the others."""
     return path.startswith("docs/") and not path.endswith(".py")

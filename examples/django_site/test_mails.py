@@ -5,7 +5,7 @@ from klamm.tasks.django import run_due_tasks
 
 def subjects():
     run_due_tasks()
-    return [each.subject for each in mail.outbox]
+    return [message.subject for message in mail.outbox]
 
 
 def test_a_new_user_gets_three_mails(klamm, client):

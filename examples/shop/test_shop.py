@@ -18,7 +18,7 @@ def database(tmp_path):
 
 @pytest.fixture
 def shop(klamm, database):
-    """The running shop. The kit starts it again after a crash, and ends it after the test."""
+    """Starts the shop. The kit starts it again after a crash, and ends it after the test."""
     klamm.topic("orders", partitions=2)
     klamm.topic("invoices", partitions=1)
     script = ["bugs.py", bug] if (bug := os.environ.get("SHOP_BUG")) else ["shop.py"]
