@@ -139,7 +139,7 @@ check: dev  ## check style, types, layers and the generated gRPC code
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	$(call mypy_for,darwin,proto transport cluster faults controller broker client schemas registry tables tasks deploy migration console testing cli)
+	$(call mypy_for,darwin,proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli)
 	$(call mypy_for,win32,proto transport client)
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python -m pytest --quiet tests/packaging/test_imports.py

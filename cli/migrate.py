@@ -283,7 +283,7 @@ def _target(bootstrap_servers: str | None) -> closing[Target]:
 @contextmanager
 def _migration(context: typer.Context) -> Iterator[Migration]:
     """Connects to both sides, with the options that the commands share."""
-    from ..deploy.image.tools.client_settings import ClientSettings, read_properties
+    from ..kafka_client.client_settings import ClientSettings, read_properties
     from ..migration.source import Source
     from ..migration.survey import Migration, Selection
 

@@ -13,8 +13,8 @@ import typer
 
 from ..client.operations.units import parse_duration_ms
 from ..client.operations.wording import count_of
-from ..deploy.image.tools.client_settings import read_properties
 from ..deploy.machine.errors import DeployError
+from ..kafka_client.client_settings import read_properties
 from .arguments import reading_option
 from .chosen_registry import RegistryUrl, known_registry, registry_errors
 from .completion import complete_topic

@@ -38,8 +38,8 @@ from kio.schema.offset_fetch.v7.request import OffsetFetchRequest
 
 from ..client.admin.security import ClientQuota
 from ..client.structs import EARLIEST, LATEST, BrokerAddress, ConfigResourceType, OffsetAndMetadata
-from ..deploy.image.tools.client_settings import ClientSettings
-from ..deploy.image.tools.connection import Connection, check
+from ..kafka_client.client_settings import ClientSettings
+from ..kafka_client.connection import Connection, check
 from ..proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
 from ..proto.consumer_protocol import CONSUMER_PROTOCOL_TYPE, ConsumerProtocolError, ConsumerProtocolSubscription
 from ..proto.errors import ErrorCode, KafkaConfigurationError, KafkaError, LeaderNotAvailableError, NetworkError

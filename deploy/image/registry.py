@@ -26,6 +26,7 @@ from ...cluster.settings.config_errors import ConfigErrors
 from ...cluster.settings.config_file import read_text
 from ...cluster.settings.jaas_keys import JAAS_CONFIG, JAAS_FILE
 from ...cluster.settings.node_config import Address, parse_address
+from ...kafka_client.client_settings import ClientSettings
 from ...proto.errors import KafkaConfigurationError
 from ...registry.__main__ import run
 from ...registry.settings import RegistrySettings
@@ -33,7 +34,6 @@ from ...transport.tls.certificates import Certificates
 from . import run_folder
 from .health import REGISTRY_LISTENER, REGISTRY_LISTENER_BESIDE_NODE
 from .registry_variables import PREFIX, SERVERS, RegistryVariables, registry_variables
-from .tools.client_settings import ClientSettings
 
 _RESTART_SECONDS: Final = 2.0
 _STOP_SECONDS: Final = 3.0

@@ -26,6 +26,7 @@ from ....client.operations.acl_options import (
     parse_role,
 )
 from ....client.operations.acl_options import resources as named_resources
+from ....kafka_client.connection import Connection, check, connect
 from ....proto.access_control import (
     AccessControlEntry,
     AccessControlFilter,
@@ -35,8 +36,7 @@ from ....proto.access_control import (
     ResourceType,
 )
 from ....proto.errors import KafkaError
-from .client_settings import ClientSettings, add_connection_options
-from .connection import Connection, check, connect
+from .options import add_connection_options, settings_from
 
 _LISTS = (
     *("topic", "group", "transactional-id", "operation", "principal"),
@@ -73,7 +73,7 @@ def _add(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: Pa
     for mistake in dict.fromkeys(entry.mistake() for entry in idle):
         print(f"This allows nothing: {mistake}", file=sys.stderr)
     check_new([entry for entry in new if entry not in idle])
-    with connect(ClientSettings.of(given)) as connection:
+    with connect(settings_from(given)) as connection:
         request = CreateAclsRequest(creations=tuple(map(_creation, new)))
         for result in connection.call(request, CreateAclsResponse).results:
             check(result)
@@ -81,7 +81,7 @@ def _add(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: Pa
 
 
 def _list(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: PatternType) -> None:
-    with connect(ClientSettings.of(given)) as connection:
+    with connect(settings_from(given)) as connection:
         found = _matching(connection, filters(chosen, pattern_type, ()) or [AccessControlFilter()])
         _print("Current", [entry for entry in found if not given.principal or entry.principal in given.principal])
 
@@ -91,7 +91,7 @@ def _remove(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type:
     if not named and (given.operation or given.producer or given.consumer or given.allow_host or given.deny_host):
         raise AclOptionError("no principal was given; use --allow-principal or --deny-principal")
     wanted = filters(chosen, pattern_type, named)
-    with connect(ClientSettings.of(given)) as connection:
+    with connect(settings_from(given)) as connection:
         _print("Removing", _matching(connection, wanted))
         if not given.force:
             print("Are you sure? (y/n)", flush=True)

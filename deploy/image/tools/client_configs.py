@@ -17,9 +17,9 @@ from kio.schema.describe_user_scram_credentials.v0.request import DescribeUserSc
 from kio.schema.describe_user_scram_credentials.v0.response import DescribeUserScramCredentialsResponse
 from kio.static.primitive import f64, i8, i32
 
+from ....kafka_client.connection import Connection, check
 from ....proto.errors import KafkaConfigurationError
 from ....proto.scram_salt import new_salt
-from .connection import Connection, check
 
 _MECHANISMS: Final = {"SCRAM-SHA-256": i8(1), "SCRAM-SHA-512": i8(2)}
 _CREDENTIAL: Final = re.compile(r"(?:iterations=([0-9]{1,5}),\s*)?password=(.+?)(?:,\s*iterations=([0-9]{1,5}))?")

@@ -17,8 +17,8 @@ from kio.schema.list_groups.v3.response import ListGroupsResponse
 from kio.schema.types import TopicName
 from kio.static.primitive import i32
 
-from .client_settings import ClientSettings, add_connection_options
-from .connection import Connection, check, connect
+from ....kafka_client.connection import Connection, check, connect
+from .options import add_connection_options, settings_from
 
 _API_VERSIONS_WAIT_MS: Final = 5000  # as in Kafka, where this tool has a much shorter timeout than the others
 
@@ -28,14 +28,14 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     add_connection_options(parser, "--config", "-c")
     parser.add_argument("-b", dest="bootstrap_server", help=argparse.SUPPRESS)
     parser.add_argument("command", choices=["cluster-id"])
-    with connect(ClientSettings.of(parser.parse_args(arguments))) as connection:
+    with connect(settings_from(parser.parse_args(arguments))) as connection:
         print(f"Cluster ID: {connection.cluster.cluster_id}")
 
 
 def api_versions(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     """Print the requests that each broker serves."""
     add_connection_options(parser)
-    with connect(ClientSettings.of(parser.parse_args(arguments)), wait_ms=_API_VERSIONS_WAIT_MS) as connection:
+    with connect(settings_from(parser.parse_args(arguments)), wait_ms=_API_VERSIONS_WAIT_MS) as connection:
         for broker in sorted(connection.cluster.brokers, key=lambda each: each.node_id):
             print(f"{broker.host}:{broker.port} (id: {broker.node_id} rack: {broker.rack or 'null'}) -> ", end="")
             try:
@@ -53,7 +53,7 @@ def metadata_quorum(parser: argparse.ArgumentParser, arguments: Sequence[str]) -
     topic = quorum.TopicData(
         topic_name=TopicName("__cluster_metadata"), partitions=(quorum.PartitionData(partition_index=i32(0)),)
     )
-    with connect(ClientSettings.of(parser.parse_args(arguments))) as connection:
+    with connect(settings_from(parser.parse_args(arguments))) as connection:
         response = connection.call(quorum.DescribeQuorumRequest(topics=(topic,)), DescribeQuorumResponse)
     check(response)
     state = response.topics[0].partitions[0]
@@ -73,7 +73,7 @@ def consumer_groups(parser: argparse.ArgumentParser, arguments: Sequence[str]) -
     """List the groups. `klamm groups` describes them, and resets their offsets."""
     add_connection_options(parser)
     parser.add_argument("--list", action="store_true", required=True)
-    with connect(ClientSettings.of(parser.parse_args(arguments))) as connection:
+    with connect(settings_from(parser.parse_args(arguments))) as connection:
         for broker in connection.cluster.brokers:
             with connection.to_broker(broker.node_id) as own:
                 response = own.call(ListGroupsRequest(), ListGroupsResponse)

@@ -18,8 +18,8 @@ from kio.schema.list_config_resources.v1.response import ListConfigResourcesResp
 from kio.static.primitive import i8
 
 from ....cluster.settings.node_config import parse_properties
-from .client_settings import ClientSettings, add_connection_options, pairs
-from .connection import Connection, check, connect
+from ....kafka_client.connection import Connection, check, connect
+from .options import add_connection_options, pairs, settings_from
 
 Entity = dict[str, str | None]
 """The name for each type. An empty name stands for the defaults, and None for all of the type."""
@@ -48,7 +48,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
 
         if note_passwords(entity["user"] or "", changes):
             return
-    with connect(ClientSettings.of(given)) as connection:
+    with connect(settings_from(given)) as connection:
         if entity.keys() <= set(_CLIENTS):
             from . import client_configs
 

@@ -11,9 +11,10 @@ from typing import Final
 
 import aiokafka
 
+from ....kafka_client.client_settings import ClientSettings
+from ....kafka_client.connection import connect
 from ....proto.errors import KafkaConfigurationError, KafkaError
-from .client_settings import ClientSettings, add_connection_options, pairs
-from .connection import connect
+from .options import add_connection_options, pairs, settings_from
 
 _DESERIALIZERS: Final = ("StringDeserializer", "ByteArrayDeserializer")
 _NEW_TOPICS_MS: Final = 2000  # how soon it notices a topic that is created after its start
@@ -38,7 +39,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     given = parser.parse_args(arguments)
     if (given.offset is not None and given.partition is None) or (given.partition is not None and given.include):
         parser.error("--offset needs --partition, and that needs --topic")
-    settings, printing = ClientSettings.of(given, pairs(given.command_property)), pairs(given.formatter_property)
+    settings, printing = settings_from(given, pairs(given.command_property)), pairs(given.formatter_property)
     classes = [*given.classes, *(value for key, value in printing.items() if key.endswith(".deserializer"))]
     if not all(name.endswith(_DESERIALIZERS) for name in classes):
         raise KafkaConfigurationError(f"the only deserializers are {' and '.join(_DESERIALIZERS)}")

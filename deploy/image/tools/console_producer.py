@@ -12,9 +12,10 @@ from typing import Any, Final
 
 import aiokafka
 
+from ....kafka_client.client_settings import ClientSettings
+from ....kafka_client.connection import connect
 from ....proto.errors import KafkaConfigurationError, KafkaError, KafkaTimeoutError
-from .client_settings import ClientSettings, add_connection_options, pairs
-from .connection import connect
+from .options import add_connection_options, pairs, settings_from
 
 _CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 _ACKS: Final = {"all": -1, "-1": -1, "0": 0, "1": 1}
@@ -36,7 +37,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     for name in _TUNING:
         parser.add_argument(f"--{name}", type=int, help="has no effect")
     given = parser.parse_args(arguments)
-    settings, reading = ClientSettings.of(given, pairs(given.command_property)), pairs(given.reader_property)
+    settings, reading = settings_from(given, pairs(given.command_property)), pairs(given.reader_property)
     with connect(settings), asyncio.Runner() as runner:
         producer = runner.run(_producer(settings, given))
         try:

@@ -12,7 +12,7 @@ from typing import Final
 
 from ....proto.errors import KafkaConfigurationError
 from .. import run_folder
-from .client_settings import pairs
+from .options import pairs
 
 _USER: Final = re.compile(r"([^=]*)=\[(.*)\]")
 _OF_A_BROKER: Final = re.compile(r"KAFKA_(CFG_)?(ADVERTISED_)?LISTENERS")

@@ -21,11 +21,12 @@ from kio.schema.metadata.v12.response import MetadataResponsePartition, Metadata
 from kio.schema.types import BrokerId, TopicName
 from kio.static.primitive import i16, i32, i32Timedelta
 
+from ....kafka_client.client_settings import ClientSettings
+from ....kafka_client.connection import Connection, check, connect
 from ....proto.errors import KafkaConfigurationError, KafkaError, UnknownTopicOrPartitionError
 from ..first_topics import FirstTopic
-from .client_settings import ClientSettings, add_connection_options, pairs
 from .configs import changed_settings
-from .connection import Connection, check, connect
+from .options import add_connection_options, pairs, settings_from
 
 logger = logging.getLogger(__name__)
 
@@ -55,7 +56,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
         parser.error("--topic is missing")
     if given.action is _alter and (given.partitions == _DEFAULT or given.config or given.replica_assignment):
         parser.error("--alter takes only --partitions; kafka-configs changes settings")
-    with connect(ClientSettings.of(given)) as connection:
+    with connect(settings_from(given)) as connection:
         given.action(connection, given)
 
 

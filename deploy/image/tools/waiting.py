@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Final
 
 from ....client.config import parse_bootstrap_servers
+from ....kafka_client.connection import connect
 from ....proto.errors import NodeNotReadyError
-from .client_settings import ClientSettings
-from .connection import connect
+from .options import settings_from
 
 _PAGES: Final = {"sr-ready": "/config", "kr-ready": "/topics", "connect-ready": "/connectors"}
 """The page that a schema registry, a REST proxy or Kafka Connect serves once it is ready."""
@@ -61,7 +61,7 @@ def wait_for_port(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> 
 
 
 def _wait_for_brokers(given: argparse.Namespace) -> None:
-    settings = ClientSettings.of(given, given.security_protocol and {"security.protocol": given.security_protocol})
+    settings = settings_from(given, given.security_protocol and {"security.protocol": given.security_protocol})
     with connect(settings, brokers=given.brokers, wait_ms=given.timeout * 1000):
         pass
 

@@ -13,7 +13,7 @@ from klamm.deploy.image import run_folder
 from klamm.deploy.image.__main__ import read_arguments
 from klamm.deploy.image.environment import node_settings
 from klamm.deploy.image.tools.__main__ import run
-from klamm.deploy.image.tools.client_settings import ClientSettings
+from klamm.deploy.image.tools.options import settings_from
 from klamm.proto.errors import KafkaConfigurationError
 
 
@@ -45,7 +45,7 @@ def test_a_password_for_zookeeper_is_noted_only_where_a_broker_will_start(monkey
 def test_beside_a_broker_a_command_for_zookeeper_goes_to_its_open_listener() -> None:
     run_folder.write(run_folder.NODE_FILE, "listeners=CONTROLLER://:1,SSL://0.0.0.0:2,PLAINTEXT://0.0.0.0:3")
     given = argparse.Namespace(command_config=None, bootstrap_server=None, zookeeper="zoo:2181")
-    assert list(map(str, ClientSettings.of(given).servers)) == ["127.0.0.1:3"]
+    assert list(map(str, settings_from(given).servers)) == ["127.0.0.1:3"]
 
 
 def test_the_arguments_of_kafka_server_start(tmp_path: Path) -> None:

@@ -12,7 +12,6 @@ from harness.manifests import DEPLOY
 from klamm.deploy.image import netcat, run_folder
 from klamm.deploy.image.tools import TOOLS
 from klamm.deploy.image.tools.__main__ import run
-from klamm.deploy.image.tools.client_settings import ClientSettings, Login
 from klamm.deploy.image.tools.console_producer import parse_line
 from klamm.deploy.machine.ports import PortReservation
 from klamm.proto.errors import KafkaError
@@ -56,16 +55,6 @@ def test_a_denial_that_would_deny_nothing_is_refused(capsys: pytest.CaptureFixtu
     with pytest.raises(SystemExit):
         run("kafka-acls", ["--add", "--deny-principal", "User:ann", "--topic", "orders*"])
     assert "pattern type prefixed" in capsys.readouterr().err
-
-
-def test_the_login_may_be_in_the_jaas_file_of_java(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "jaas").write_text(
-        'KafkaServer { Module required username="broker" password="other"; };\n'
-        'KafkaClient {\n  Module required\n  username=ann\n  password="a\\"};b";\n};\n'
-    )
-    monkeypatch.setenv("KAFKA_OPTS", f"-Xmx1g -Djava.security.auth.login.config={tmp_path}/jaas")
-    settings = ClientSettings((), {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"})
-    assert settings.login() == Login("PLAIN", "ann", 'a"};b')
 
 
 @pytest.mark.parametrize(

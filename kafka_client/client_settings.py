@@ -1,25 +1,24 @@
-"""The addresses and the login of a tool, read from its options and from the properties of Kafka's Java client."""
+"""The addresses, the TLS settings and the login of a client, read from the properties of Kafka's Java client."""
 
 from __future__ import annotations
 
-import argparse
 import os
 import re
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from ....client.config import parse_bootstrap_servers
-from ....client.security import OAUTHBEARER, PROTOCOLS
-from ....client.structs import BrokerAddress
-from ....cluster.security.jaas import LoginModule, parse_modules, parse_sections
-from ....cluster.settings.node_config import parse_properties
-from ....proto.errors import KafkaConfigurationError
+from ..client.config import parse_bootstrap_servers
+from ..client.security import OAUTHBEARER, PROTOCOLS
+from ..client.structs import BrokerAddress
+from ..cluster.security.jaas import LoginModule, parse_modules, parse_sections
+from ..cluster.settings.node_config import parse_properties
+from ..proto.errors import KafkaConfigurationError
 
 if TYPE_CHECKING:
-    from ....transport.tls.certificates import TlsFiles
+    from ..transport.tls.certificates import TlsFiles
 
 _MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 _JAAS_FILE: Final = re.compile(r"-Djava\.security\.auth\.login\.config=(\S+)")
@@ -33,13 +32,6 @@ class Login(NamedTuple):
     password: str
 
 
-def add_connection_options(parser: argparse.ArgumentParser, *file_options: str) -> None:
-    """Adds the options that `ClientSettings.of` reads. `file_options` are older names for --command-config."""
-    parser.add_argument("--bootstrap-server", "--broker-list", metavar="HOST:PORT,...", help="for Kafka clients")
-    parser.add_argument("--command-config", *file_options, type=Path, metavar="FILE", help="properties of the client")
-    parser.add_argument("--zookeeper", help=argparse.SUPPRESS)
-
-
 def read_properties(path: Path | str | None) -> dict[str, str]:
     """Reads a client.properties, if one is named.
 
@@ -48,50 +40,12 @@ def read_properties(path: Path | str | None) -> dict[str, str]:
     return parse_properties(Path(path).read_text("utf-8")) if path else {}
 
 
-def pairs(texts: Iterable[str]) -> dict[str, str]:
-    """Reads KEY=VALUE texts.
-
-    :raises KafkaConfigurationError: one has another form
-    """
-    found = {}
-    for text in texts:
-        key, equals, value = text.partition("=")
-        if not equals:  # the text may be a part of a password
-            raise KafkaConfigurationError("each property or setting must have the form KEY=VALUE")
-        found[key.strip()] = value
-    return found
-
-
-def _own_node() -> str | None:
-    """Returns the address of this container's broker, which gets the commands that a script sends to ZooKeeper."""
-    from .. import run_folder  # these take long, and few scripts need them
-    from ..environment import open_listener
-
-    return open_listener(parse_properties(run_folder.read(run_folder.NODE_FILE)))
-
-
 @dataclass(frozen=True, slots=True)
 class ClientSettings:
     """The bootstrap servers, and the client properties under their names in Java."""
 
     servers: tuple[BrokerAddress, ...]
     properties: Mapping[str, str] = field(repr=False)
-
-    @classmethod
-    def of(cls, given: argparse.Namespace, more: Mapping[str, str] | None = None) -> ClientSettings:
-        """Reads the settings from a tool's options. `more` overrides the properties file.
-
-        :raises KafkaConfigurationError, OSError: the options cannot be used
-        """
-        properties = read_properties(given.command_config)
-        properties |= more or {}
-        servers = given.bootstrap_server or properties.get("bootstrap.servers")
-        if not servers and given.zookeeper:
-            servers = _own_node()
-        if not servers:
-            instead = ", because Klamm has no ZooKeeper" if given.zookeeper else ""
-            raise KafkaConfigurationError(f"name a broker with --bootstrap-server HOST:PORT{instead}")
-        return cls.at(servers, properties)
 
     @classmethod
     def at(cls, servers: str, properties: Mapping[str, str] | None = None) -> ClientSettings:
@@ -124,8 +78,8 @@ class ClientSettings:
         """
         if not self.protocol.endswith("SSL"):
             return None
-        from ....transport.tls.certificates import Certificates
-        from ....transport.tls.ssl_contexts import client_context
+        from ..transport.tls.certificates import Certificates
+        from ..transport.tls.ssl_contexts import client_context
 
         context = client_context(Certificates(self.tls_files()))
         context.check_hostname = self.properties.get("ssl.endpoint.identification.algorithm") != ""
@@ -133,7 +87,7 @@ class ClientSettings:
 
     def tls_files(self) -> TlsFiles:
         """The stores, with their passwords."""
-        from ....transport.tls.certificates import TlsFiles
+        from ..transport.tls.certificates import TlsFiles
 
         return TlsFiles(
             key_store=self._store("ssl.keystore.location", "ssl.keystore.key", "ssl.keystore.certificate.chain"),

@@ -11,8 +11,8 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode, urlsplit
 from urllib.request import Request, url2pathname, urlopen
 
-from ....proto.errors import KafkaConfigurationError
-from ....schemas.registry_client import is_private
+from ..proto.errors import KafkaConfigurationError
+from ..schemas.registry_client import is_private
 
 _URL: Final = "sasl.oauthbearer.token.endpoint.url"
 _CREDENTIALS: Final = "sasl.oauthbearer.client.credentials.client"

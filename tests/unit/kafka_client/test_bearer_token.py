@@ -1,4 +1,4 @@
-"""The tools get tokens for OAUTHBEARER with the properties of Kafka's Java client."""
+"""The client gets tokens for OAUTHBEARER with the properties of Kafka's Java client."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
-from klamm.deploy.image.tools.client_settings import ClientSettings, Login
+from klamm.kafka_client.client_settings import ClientSettings, Login
 from klamm.proto.errors import KafkaConfigurationError
 
 

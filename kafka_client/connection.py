@@ -1,4 +1,4 @@
-"""A tool's connection to a listener for Kafka clients, with TLS and login. Any broker forwards admin commands."""
+"""A connection to a listener for Kafka clients, with TLS and login. Any broker forwards admin commands."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from kio.schema.sasl_authenticate.v1.response import SaslAuthenticateResponse
 from kio.schema.sasl_handshake.v1.request import SaslHandshakeRequest
 from kio.schema.sasl_handshake.v1.response import SaslHandshakeResponse
 
-from ....client.network.kafka_port import kafka_call
-from ....client.network.scram import ScramLogin
-from ....client.security import OAUTHBEARER
-from ....client.structs import BrokerAddress
-from ....proto.errors import BrokerNotAvailableError, ErrorCode, NodeNotReadyError, error_for
-from ....proto.identifiers import RECORD_BATCH_BYTES_MAX
+from ..client.network.kafka_port import kafka_call
+from ..client.network.scram import ScramLogin
+from ..client.security import OAUTHBEARER
+from ..client.structs import BrokerAddress
+from ..proto.errors import BrokerNotAvailableError, ErrorCode, NodeNotReadyError, error_for
+from ..proto.identifiers import RECORD_BATCH_BYTES_MAX
 from .client_settings import ClientSettings, Login
 
 Response = TypeVar("Response")
