@@ -67,7 +67,7 @@ def prepare_in_line(
 def _in_place(records: Buffer, start: int) -> tuple[bytes, int, int]:
     """A buffer with the records of a batch, and from where to where they are there.
 
-    A copy of a large batch would take longer than the check of its records.
+    If the records are large, copying them would take longer than checking them.
     """
     buffer = records.obj if isinstance(records, memoryview) else None
     if isinstance(buffer, bytearray):

@@ -19,7 +19,7 @@ from ....proto.value import Value
 from .topic_compression import needs_recompression
 
 IN_LINE_RECORDS_MAX: Final = 1_000
-"""Checking this many one by one takes a millisecond or two."""
+"""Checking this many records takes a millisecond or two."""
 IN_LINE_BYTES_MAX: Final = 64 * 1024
 """Uncompressed size. The slowest codec needs a millisecond or two to compress this much."""
 IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 512 * 1024
@@ -27,7 +27,7 @@ IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 512 * 1024
 TIMESTAMP_MAX: Final = 2**63 - 1
 
 READ_MAX: Final = IN_LINE_RECORDS_MAX * (10 if IS_COMPILED else 1)
-"""How many records may be read one by one before other requests are served. Compiled code is more than ten times as
+"""How many records may be read before other requests are served. Compiled code is more than ten times as
 fast (setup.py)."""
 
 

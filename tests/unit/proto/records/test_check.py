@@ -1,4 +1,4 @@
-"""Both ways to read records, one by one and many at once, find the same as a plain decoder."""
+"""The check of a batch finds the same as a plain decoder."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from klamm.proto.errors import InvalidRecordError
 from klamm.proto.records.batch import HEADER_SIZE, parse_header
-from klamm.proto.records.check import ALIKE_MIN, RecordCheck
+from klamm.proto.records.check import RecordCheck
 from klamm.proto.records.codec import keys_of
 from klamm.proto.records.scan import scan_records
 
@@ -109,7 +109,7 @@ ROWS = st.lists(
         st.lists(st.tuples(SIZES.map(bytes), st.one_of(st.none(), SIZES.map(bytes))), max_size=2),
         st.one_of(
             st.lists(TIMES, min_size=1, max_size=5),
-            st.tuples(TIMES, st.integers(ALIKE_MIN, 100), st.integers(0, 3)).map(
+            st.tuples(TIMES, st.integers(16, 100), st.integers(0, 3)).map(
                 lambda row: [row[0] + row[2] * number for number in range(row[1])]
             ),
         ),
@@ -182,14 +182,8 @@ def test_offsets_of_any_length_are_known(count: int, value: bytes) -> None:
         records[wrong] = record(wrong, time=wrong // 7, value=value)
 
 
-def test_records_of_one_size_are_read_at_once() -> None:
-    """That keeps a broker fast: 20,000 records of one size cost as many steps as a few records do."""
-    data = b"".join(record(number, value=b"x" * 100) for number in range(20_000))
-    assert RecordCheck(data, 20_000).read_on(20)
-
-
 @pytest.mark.slow
-def test_short_rows_and_headers_count_in_a_step() -> None:
+def test_records_and_headers_count_in_a_step() -> None:
     """A broker serves other requests between two steps, so none of them may take long."""
     headers = b"".join(record(number, headers=[(b"h", b"")] * 900) for number in range(200))
     assert not RecordCheck(headers, 200).read_on(1_000)
@@ -211,7 +205,7 @@ def test_no_step_reads_very_many_headers() -> None:
         check(record(0, headers=[(b"", b"")] * 5_000, longer_by=1) + record(1), 2)
 
 
-@given(st.lists(st.integers(64, 8191), min_size=ALIKE_MIN + 1, max_size=80), st.booleans(), st.integers(0, 79))
+@given(st.lists(st.integers(64, 8191), min_size=2, max_size=80), st.booleans(), st.integers(0, 79))
 def test_times_of_two_bytes_are_known_in_any_order(times: list[int], is_sorted: bool, swapped: int) -> None:
     if is_sorted:
         times.sort()

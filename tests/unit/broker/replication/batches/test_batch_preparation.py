@@ -34,7 +34,7 @@ BOTH = TopicConfig.resolve({"cleanup.policy": "compact", "compression.type": "zs
 OTHER = TopicConfig.resolve({"message.timestamp.before.max.ms": "1"})
 FEW: list[Pair] = [(b"key", b"value")] * 3
 MANY: list[Pair] = [(b"key", b"x" * (number % 3)) for number in range(READ_MAX + 1)]
-ALIKE: list[Pair] = [(b"key", b"")] * 20_000
+AT_LIMIT: list[Pair] = MANY[:READ_MAX]
 LARGE: list[Pair] = [(b"key", bytes(IN_LINE_BYTES_MAX))]
 
 HUGE: list[Pair] = [(b"key", bytes(IN_LINE_DECOMPRESSED_BYTES_MAX))]
@@ -48,8 +48,8 @@ HUGE: list[Pair] = [(b"key", bytes(IN_LINE_DECOMPRESSED_BYTES_MAX))]
         (FEW, 3, GZIP, True),
         (MANY, 0, PLAIN, False),
         (MANY, 0, COMPACTED, False),
-        (ALIKE, 0, PLAIN, True),
-        (ALIKE, 4, COMPACTED, True),
+        (AT_LIMIT, 0, PLAIN, True),
+        (AT_LIMIT, 4, COMPACTED, True),
         (LARGE, 0, PLAIN, True),
         (LARGE, 0, COMPACTED, True),  # no codec is involved
         (LARGE, 0, GZIP, False),
