@@ -13,8 +13,6 @@ from typing import Any, Final
 
 import uvicorn
 from starlette.types import ASGIApp, Receive, Scope, Send
-from uvicorn.protocols.http.h11_impl import H11Protocol
-from uvicorn.server import ServerState
 
 from ..cluster.process.bounded_log import BoundedLog, BoundedRecords
 from ..cluster.process.held_port import hold_port, release_port
@@ -22,6 +20,7 @@ from ..cluster.settings.node_config import Address
 from ..transport.cancellation import end_tasks
 from ..transport.http_limits import HttpConnection, HttpLimits
 from ..transport.tls.ssl_contexts import ServerContexts
+from ..transport.uvicorn_names import H11Protocol, ServerState
 from .middleware import CERTIFICATE
 from .settings import Listener, RegistrySettings
 

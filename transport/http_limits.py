@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
-from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from .budget import Budget
+from .uvicorn_names import H11Protocol
 
 CLIENT: Final = "klamm.client"
 """The ASGI scope key that identifies the client: its user, or else its address. Limits apply per client."""

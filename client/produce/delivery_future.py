@@ -170,7 +170,7 @@ class BaseDeliveryFuture:
             batch.add_listener(partial(self._on_done, listener))
 
     def _wait(self, timeout: float | None) -> None:
-        running = asyncio._get_running_loop()
+        running = _running_loop()
         if running is not None and running is self._batch.loop:
             raise IllegalStateError(
                 "get() and wait() would block forever on the producer's own event loop, for example in a callback; "
@@ -346,7 +346,7 @@ def _end_program(error: SystemExit | KeyboardInterrupt) -> None:
     """sys.exit() and Ctrl-C must end the program from the user's own thread, but others may wait for the same
     result.
     """
-    running = asyncio._get_running_loop()
+    running = _running_loop()
     if running is None:
         raise error
 
@@ -354,3 +354,10 @@ def _end_program(error: SystemExit | KeyboardInterrupt) -> None:
         raise error
 
     running.call_soon(end)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None

@@ -22,13 +22,14 @@ from ...proto.identifiers import NodeId
 from .contract import VOTERS, WAY_OUT, DataFolderError, Entry
 from .durable_files import DurableFiles, JournalFile, read_or_refuse
 from .journal_format import SYNCED_END_AT, encode_entry, encode_file, encode_synced_end, scan_journal
+from .library_names import LibraryJournal
 from .vote_store import VoteStore
 from .voters import VoterHistory
 
 logger = logging.getLogger(__name__)
 
 
-class Journal:
+class Journal(LibraryJournal):
     """Holds the entries from `first_index` to `last_index`. Those up to `synced_index` are on disk."""
 
     FILE_NAME = "metadata.journal"
@@ -247,7 +248,8 @@ class Journal:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def _destroy(self) -> None:
+    def close(self) -> None:
+        """Notes how far the file is synced, and closes it."""
         try:
             self.mark_synced()
         finally:

@@ -6,6 +6,7 @@ version of it, and tests/unit/controller/raft/test_library_names.py fails if ano
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, Final
@@ -30,6 +31,17 @@ OVERRIDES: Final = {
 
 def _alias(name: str) -> Any:
     return property(attrgetter(name), lambda node, value: setattr(node, name, value))
+
+
+class LibraryJournal(ABC):
+    """The base of Klamm's journal. The library closes a journal by calling `_destroy`."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Closes the journal's file."""
+
+    def _destroy(self) -> None:
+        self.close()
 
 
 class LibraryNames:

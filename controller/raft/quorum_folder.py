@@ -299,7 +299,7 @@ class QuorumFolder:
     def close(self) -> None:
         """Closes and unlocks the folder."""
         try:
-            self.journal._destroy()
+            self.journal.close()
         finally:
             self._lock.release()
 

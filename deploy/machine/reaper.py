@@ -1,7 +1,7 @@
 """The reaper: kills the nodes of a cluster and removes its folder when the owner of the cluster has ended.
 
 It is a separate script that runs as `python -I -S reaper.py OWNER_PID TOKEN [FOLDER...]` and only imports the standard
-library, so that it starts in 10 ms and needs little memory. Where there is no /proc it asks psutil.
+library, so that it starts quickly and needs little memory. Where there is no /proc it asks psutil.
 
 The owner writes a line "PID START_TIME" for each node to its standard input, and "end" to make it clean up now. When
 the owner ends for any reason, even SIGKILL, the kernel closes the pipe. If a fork of the owner keeps the pipe open, the
@@ -17,20 +17,18 @@ from __future__ import annotations
 
 import os
 import select
+import signal
 import sys
 import time
 
 TYPE_CHECKING = False  # importing typing would slow down the start
 if TYPE_CHECKING:
-    import signal
     from collections.abc import Callable
     from typing import TypeVar
 
     import psutil
 
     T = TypeVar("T")
-else:
-    import _signal as signal  # `signal` only adds enums to it, and would double the time of the start
 
 TOKEN_VARIABLE = "KLAMM_CLUSTER_TOKEN"
 """Set in the environment of all nodes. It identifies nodes that were started but not yet reported."""

@@ -237,7 +237,13 @@ def _call_later(seconds: float, callback: Callable[[], object]) -> Iterator[None
 
 def _runs_event_loop() -> bool:
     module = sys.modules.get("asyncio")
-    return module is not None and module._get_running_loop() is not None
+    if module is None:
+        return False
+    try:
+        module.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 def _place_of(function: Callable[..., object]) -> str:

@@ -303,4 +303,4 @@ def _add_command_of_a_newer_version(folder: Path) -> None:
     command = Command(decision_version=METADATA_VERSION + 1, become_controller={})
     journal.add(REGULAR + command.SerializeToString(), journal.last_index + 1, journal.last_term)
     journal.sync()
-    journal._destroy()
+    journal.close()

@@ -232,7 +232,7 @@ def test_rule_25_a_cut_whose_sync_failed_is_no_damage(monkeypatch: pytest.Monkey
     monkeypatch.setattr(journal._file, "truncate", truncate_before_the_disk_fails)
     with pytest.raises(OSError, match="the disk refuses"):
         journal.deleteEntriesFrom(3)
-    journal._destroy()
+    journal.close()
     disk.refuses = False
     assert reopen(disk) == kept
 
@@ -254,7 +254,7 @@ def test_a_journal_whose_new_file_cannot_be_opened_closes_the_old_one_intact(mon
         with pytest.raises(OSError, match="too many open files"):
             journal.deleteEntriesTo(3)
     assert closed == []  # the number may belong to another file by the time the journal writes its end
-    journal._destroy()
+    journal.close()
     assert closed == ["old"]
     assert reopen(disk) == kept
 
@@ -305,8 +305,8 @@ def test_on_a_real_disk(tmp_path: Path) -> None:
     add(journal, 5, term=3)
     journal.sync()
     expected = journal[:]
-    journal._destroy()
+    journal.close()
     opened = Journal.open(disk, tmp_path, VoteStore.open(disk, tmp_path))
     assert opened[:] == expected
-    opened._destroy()
+    opened.close()
     assert sorted(path.name for path in tmp_path.iterdir()) == ["metadata.journal", "quorum-state"]

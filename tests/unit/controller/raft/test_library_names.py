@@ -16,7 +16,7 @@ NAMES = ROOT / "controller" / "raft" / "library_names.py"
 def test_the_library_uses_each_name() -> None:
     used = {name for each in vars(SyncObj).values() if inspect.isfunction(each) for name in each.__code__.co_names}
     aliases = re.findall(r'_alias\("(\w+)"\)', NAMES.read_text())
-    assert aliases and {*aliases, *OVERRIDES} - used == set()
+    assert aliases and {*aliases, *OVERRIDES, "_destroy"} - used == set()
 
 
 def test_an_override_takes_the_arguments_of_the_method_that_it_replaces() -> None:
