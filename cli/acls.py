@@ -108,11 +108,11 @@ def list_acls(
     """Show ACLs, by default all."""
     chosen = resources(topic, group, cluster, transactional_id)
     pattern_type = parse_pattern_type(pattern)
-    found: dict[AccessControlEntry, None] = {}
+    acls: dict[AccessControlEntry, None] = {}
     with connected_admin(bootstrap_servers) as admin:
         for wanted in filters(chosen, pattern_type, ()) or [AccessControlFilter()]:
-            found |= dict.fromkeys(admin.describe_acls(wanted))
-    _print([entry for entry in found if not principal or entry.principal in principal], as_json)
+            acls |= dict.fromkeys(admin.describe_acls(wanted))
+    _print([entry for entry in acls if not principal or entry.principal in principal], as_json)
 
 
 @commands.command("add")
@@ -185,7 +185,7 @@ def remove_acls(
         raise typer.BadParameter("no principal was given; use --allow-principal or --deny-principal")
     wanted = filters(chosen, pattern_type, named)
     with connected_admin(bootstrap_servers) as admin:
-        meant = list(dict.fromkeys(entry for each in wanted for entry in admin.describe_acls(each)))
+        meant = list(dict.fromkeys(entry for acl_filter in wanted for entry in admin.describe_acls(acl_filter)))
         if meant and not force and not is_interactive():
             fail(f"this removes {len(meant)} ACLs on {cluster_at(bootstrap_servers)}; confirm with --yes or --force")
         if meant:
@@ -196,7 +196,7 @@ def remove_acls(
     _print(removed, as_json)
 
 
-def _print(found: Sequence[AccessControlEntry], as_json: bool) -> None:
+def _print(acls: Sequence[AccessControlEntry], as_json: bool) -> None:
     rows = sorted(
         (
             entry.resource_type.name.lower().replace("_", " "),
@@ -207,7 +207,7 @@ def _print(found: Sequence[AccessControlEntry], as_json: bool) -> None:
             entry.operation.label,
             entry.host,
         )
-        for entry in found
+        for entry in acls
     )
     columns = ("resource", "name", "pattern", "principal", "permission", "operation", "host")
     if as_json:

@@ -92,7 +92,7 @@ app = typer.Typer(
 
 
 def main() -> None:
-    """The entry point of the klamm command."""
+    """Runs the klamm command. This is its entry point."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")  # for names that the terminal's encoding lacks
@@ -163,4 +163,4 @@ def _signals_as_ctrl_c() -> Iterator[None]:
 
 
 def _do_nothing(number: int, frame: FrameType | None) -> None:
-    """Not SIG_IGN, which the programs that a command starts would inherit."""
+    """Ignores a signal. Unlike SIG_IGN, a handler is not inherited by the programs that a command starts."""

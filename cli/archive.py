@@ -146,8 +146,8 @@ def restore(
     """
     values = {"at": at, "cluster": cluster, "join": join, "take-over-for": take_over_for}
     options = [f"--{name}={value}" for name, value in values.items() if value is not None]
-    options += [*(f"--config={each}" for each in config or ()), *(f"--broker={each}" for each in broker or ())]
-    options += [f"--leave-out={each}" for each in leave_out or ()] + ["--list"] * lists + ["--take-over"] * take_over
+    options += [*(f"--config={path}" for path in config or ()), *(f"--broker={text}" for text in broker or ())]
+    options += [f"--leave-out={topic}" for topic in leave_out or ()] + ["--list"] * lists + ["--take-over"] * take_over
     if "://" not in source:
         if options or brokers or secure or setting:
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
@@ -159,7 +159,7 @@ def restore(
     from .bucket_restore import restore_local, run_restore
 
     if config or lists or take_over_for:
-        run_restore(source, [*options, *(f"--setting={each}" for each in setting or ())])
+        run_restore(source, [*options, *(f"--setting={pair}" for pair in setting or ())])
     elif broker or join:
         fail("name the files of the nodes on this machine with --config", code=2)
     else:

@@ -27,10 +27,10 @@ def parse_node(text: str, role: str, hint: str = "N") -> int:
 
     :raises typer.BadParameter: the text names no node, or one with another role
     """
-    found = _NAME.fullmatch(text.strip().lower())
-    if found is None or found[1] not in (None, role, _COMBINED):
+    match = _NAME.fullmatch(text.strip().lower())
+    if match is None or match[1] not in (None, role, _COMBINED):
         raise typer.BadParameter(f"{text!r} must be a {role}, such as 2 or {role}-2", param_hint=hint)
-    return int(found[2])
+    return int(match[2])
 
 
 def parse_brokers(text: str, hint: str) -> list[int]:

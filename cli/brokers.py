@@ -103,14 +103,23 @@ def list_disks(bootstrap_servers: BootstrapServers = None, as_json: Json = False
     """List the log directories of the running brokers."""
     with connected_admin(bootstrap_servers) as admin:
         folders = [
-            (broker_id, each) for broker_id, found in sorted(admin.describe_log_dirs().items()) for each in found
+            (broker_id, log_dir)
+            for broker_id, log_dirs in sorted(admin.describe_log_dirs().items())
+            for log_dir in log_dirs
         ]
     if as_json:
-        print_json([_disk_as_json(broker_id, each) for broker_id, each in folders])
+        print_json([_disk_as_json(broker_id, log_dir) for broker_id, log_dir in folders])
         return
     rows = [
-        (broker_id, each.path, len(each.log_sizes), sum(each.log_sizes.values()), each.usable_bytes, _disk_state(each))
-        for broker_id, each in folders
+        (
+            broker_id,
+            log_dir.path,
+            len(log_dir.log_sizes),
+            sum(log_dir.log_sizes.values()),
+            log_dir.usable_bytes,
+            _disk_state(log_dir),
+        )
+        for broker_id, log_dir in folders
     ]
     print_table(("broker", "log directory", "replicas", "bytes", "free bytes", "state"), rows)
 
@@ -142,7 +151,8 @@ def replace_broker(
 
     If the broker is down, it is then unregistered. This works on any cluster.
     """
-    old, new = parse_node(broker, BROKER, "BROKER"), parse_node(by, BROKER, "BY")
+    old = parse_node(broker, BROKER, "BROKER")
+    new = parse_node(by, BROKER, "BY")
     _replace(bootstrap_servers, old, new, parse_rate(throttle))
 
 
@@ -168,7 +178,8 @@ def maintenance(
     Use it while you work on the machine. The broker stays in sync, and clients go on with the others. No replica is
     moved. This works on any cluster.
     """
-    number, wanted = parse_node(broker, BROKER, "BROKER"), switch is Switch.on
+    number = parse_node(broker, BROKER, "BROKER")
+    wanted = switch is Switch.on
     with connected_admin(bootstrap_servers) as admin:
         admin.set_broker_maintenance(number, wanted)
         led = len(partitions_led_by(admin, number)) if wanted else 0
@@ -234,4 +245,4 @@ def _replace(bootstrap_servers: str | None, old: int, new: int | None, bytes_per
 
 def _unregister(admin: Admin, broker: int, bootstrap_servers: str | None) -> None:
     where = cluster_at(bootstrap_servers)
-    unregister_with_workers(admin, broker, lambda each: say(f"Unregistered broker-{each} from {where}."))
+    unregister_with_workers(admin, broker, lambda broker_id: say(f"Unregistered broker-{broker_id} from {where}."))

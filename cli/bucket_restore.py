@@ -54,7 +54,10 @@ def restore_local(
 
 
 def _plan(wanted: UpOptions) -> ClusterPlan:
-    """The usual ports may be those of the cluster whose restore is rehearsed."""
+    """Plans the new cluster, on free ports if necessary.
+
+    The usual ports may be those of the cluster whose restore is rehearsed.
+    """
     plan = replace(wanted.plan(), controllers=1 if wanted.brokers == 1 else 3)
     try:
         check_ports(plan)

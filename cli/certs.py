@@ -179,7 +179,10 @@ def _authority(folder: Path) -> CertificateAuthority:
 
 
 def _write_new(path: Path, key_store: bytes) -> None:
-    """:raises KafkaConfigurationError: the file exists"""
+    """Writes a key store to a new file that only its owner can read.
+
+    :raises KafkaConfigurationError: the file exists
+    """
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:

@@ -27,18 +27,20 @@ if TYPE_CHECKING:
 Texts = list[str] | None
 
 
-def _each(name: str, metavar: str, help_text: str) -> Any:
+def _repeated(name: str, metavar: str, help_text: str) -> Any:
     return typer.Option(name, metavar=metavar, help=f"{help_text} May be repeated.")
 
 
 def check(
     command: Annotated[list[str], typer.Argument(metavar="COMMAND", help="The test, after --. Exit code 0 is a pass.")],
     programs: Annotated[
-        Texts, _each("--run", "LINE", "A program that runs beside the test, and is killed and restarted by faults.")
+        Texts, _repeated("--run", "LINE", "A program that runs beside the test, and is killed and restarted by faults.")
     ] = None,
-    topics: Annotated[Texts, _each("--topic", "TEXT", 'A topic for each run, as in "orders partitions=3".')] = None,
-    variables: Annotated[Texts, _each("--env", "NAME", "Another environment variable to set to the address.")] = None,
-    settings: Annotated[Texts, _each("--setting", "NAME=VALUE", "A setting of the cluster.")] = None,
+    topics: Annotated[Texts, _repeated("--topic", "TEXT", 'A topic for each run, as in "orders partitions=3".')] = None,
+    variables: Annotated[
+        Texts, _repeated("--env", "NAME", "Another environment variable to set to the address.")
+    ] = None,
+    settings: Annotated[Texts, _repeated("--setting", "NAME=VALUE", "A setting of the cluster.")] = None,
     brokers: Annotated[int, typer.Option(min=1, max=100, help="The number of brokers.")] = 3,
     seconds: Annotated[
         float | None, typer.Option(help="Stop after this time, once each kind of fault is tried. Default: 60.")
@@ -46,18 +48,20 @@ def check(
     runs: Annotated[int | None, typer.Option(help="Try at most this many faults.")] = None,
     seeds: Annotated[int, typer.Option(help="The number of mixtures of faults.")] = SEEDS_DEFAULT,
     seed: Annotated[int, typer.Option(help="The seed of the first mixture.")] = 0,
-    only: Annotated[Texts, _each("--only", "KIND", "Try only faults of this kind.")] = None,
-    skip: Annotated[Texts, _each("--skip", "KIND", "Do not try faults of this kind.")] = None,
-    also: Annotated[Texts, _each("--also", "KIND", "Also try faults of this kind.")] = None,
-    clients: Annotated[Texts, _each("--client", "ID", "Hit only the requests of this client id.")] = None,
+    only: Annotated[Texts, _repeated("--only", "KIND", "Try only faults of this kind.")] = None,
+    skip: Annotated[Texts, _repeated("--skip", "KIND", "Do not try faults of this kind.")] = None,
+    also: Annotated[Texts, _repeated("--also", "KIND", "Also try faults of this kind.")] = None,
+    clients: Annotated[Texts, _repeated("--client", "ID", "Hit only the requests of this client id.")] = None,
     inputs: Annotated[
-        Texts, _each("--input", "TOPIC", "A topic that the test writes to. It gets bad records, and no other faults.")
+        Texts,
+        _repeated("--input", "TOPIC", "A topic that the test writes to. It gets bad records, and no other faults."),
     ] = None,
     keep_going: Annotated[
         bool, typer.Option("--keep-going", help="Continue after a failure, and list each cause.")
     ] = False,
     faults: Annotated[
-        Texts, _each("--fault", "TEXT", "Do not search: run once with this fault, written as for `klamm fault add`.")
+        Texts,
+        _repeated("--fault", "TEXT", "Do not search: run once with this fault, written as for `klamm fault add`."),
     ] = None,
     timeout: Annotated[float, typer.Option(min=0, metavar="SECONDS", help="A run fails after this time.")] = 120,
 ) -> None:
@@ -75,7 +79,7 @@ def check(
         given = {name: value for name, value in kinds.items() if value}
         options = read_options(seconds=seconds, runs=runs, seeds=seeds, seed=seed, keep_going=keep_going, **given)
         wanted = parse_each(parse_topics, topics, "--topic", "orders partitions=3")
-        wanted = [replace(each, settings=plain_settings(each.settings.items(), "--topic")) for each in wanted]
+        wanted = [replace(spec, settings=plain_settings(spec.settings.items(), "--topic")) for spec in wanted]
         templates = parse_each(parse_variables, variables, "--env", "KAFKA_BROKERS")
         for rule in trial:
             check_rule(rule)
@@ -123,7 +127,9 @@ def _print_results(exploration: Exploration) -> bool:
         _print_details(finding.run)
         lines += ["", *findings_lines(exploration, _spell)]
         if finding.cause:
-            arguments = " ".join(f'--fault "{_spell(each).removeprefix("klamm fault add ")}"' for each in finding.cause)
+            arguments = " ".join(
+                f'--fault "{_spell(fault).removeprefix("klamm fault add ")}"' for fault in finding.cause
+            )
             what = "it" if len(exploration.findings) == 1 else "the first"
             lines.append(f"To see {what} again, add to this command: {arguments}")
     print("\n".join(lines))

@@ -61,7 +61,7 @@ def remote_servers(servers: str | None, profile: str | None) -> str | None:
     if sources and exists(FOLDER):
         sources.append(_of_folder())
     if not all(_are_one(*pair) for pair in combinations(sources, 2)):
-        lines = (f"  {each.what} names {each.servers}. For that one, add `{each.option}`" for each in sources)
+        lines = (f"  {source.what} names {source.servers}. For that one, add `{source.option}`" for source in sources)
         raise DeployError("\n".join(["nothing was done, because it is not clear which cluster you mean:", *lines]))
     return variable if current is None else _use(current)
 
@@ -81,5 +81,5 @@ def _of_folder() -> _Source:
     return _Source(what, layout.bootstrap_servers, f"--profile {LOCAL}", layout.kafka_bootstrap_servers)
 
 
-def _are_one(one: _Source, other: _Source) -> bool:
-    return share_a_broker(f"{one.servers},{one.other_addresses}", f"{other.servers},{other.other_addresses}")
+def _are_one(source: _Source, other: _Source) -> bool:
+    return share_a_broker(f"{source.servers},{source.other_addresses}", f"{other.servers},{other.other_addresses}")

@@ -51,7 +51,7 @@ RegistryUrl = Annotated[
 
 @contextmanager
 def registry_errors() -> Iterator[None]:
-    """Like `client_errors`, also for the errors of registries and schemas."""
+    """Turns errors into one line and an exit code, like `client_errors`, including those of registries and schemas."""
     with client_errors():
         try:
             yield
@@ -61,7 +61,7 @@ def registry_errors() -> Iterator[None]:
 
 @contextmanager
 def subject_errors(client: RegistryClient, subject: str | None) -> Iterator[None]:
-    """If the subject is not found, the error also names the one that was probably meant."""
+    """Adds the subject that was probably meant to the error for an unknown subject."""
     try:
         yield
     except RegistryError as error:
@@ -77,7 +77,7 @@ def note_similar_subject(client: RegistryClient, subject: str | None) -> None:
 
 
 def required_registry(context: typer.Context, url: str | None) -> RegistryClient:
-    """Like `known_registry`.
+    """Returns the client of `known_registry`, for a command that cannot work without a registry.
 
     :raises DeployError: also if none is known
     """

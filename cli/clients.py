@@ -27,17 +27,21 @@ def clients(
     """
     with client_errors():
         with connected_admin(bootstrap_servers) as admin:
-            found = admin.list_connections(client)
+            listing = admin.list_connections(client)
         if as_json:
-            print_json({**found._asdict(), "connections": [each._asdict() for each in found.connections]})
-        elif found.connections:
-            print_table(_COLUMNS, [_row(each) for each in connected_clients(found.connections)])
+            print_json(
+                {**listing._asdict(), "connections": [connection._asdict() for connection in listing.connections]}
+            )
+        elif listing.connections:
+            print_table(_COLUMNS, [_row(summary) for summary in connected_clients(listing.connections)])
         else:
             say("No such client is connected.")
-        if found.left_out and not as_json:
-            say(f"Not shown: {count_of(found.left_out, 'more connection')}. Narrow the list with --client.")
-        if found.unanswered:
-            fail("; ".join(f"broker {broker_id} did not answer: {why}" for broker_id, why in found.unanswered.items()))
+        if listing.left_out and not as_json:
+            say(f"Not shown: {count_of(listing.left_out, 'more connection')}. Narrow the list with --client.")
+        if listing.unanswered:
+            fail(
+                "; ".join(f"broker {broker_id} did not answer: {why}" for broker_id, why in listing.unanswered.items())
+            )
 
 
 def _row(client: ConnectedClient) -> tuple[object, ...]:

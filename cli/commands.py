@@ -145,14 +145,18 @@ class Commands(TyperGroup):
         if not ctx.resilient_parsing and not args[0].startswith("-"):
             root = ctx.find_root()
             here = ctx.command_path[len(root.command_path) :].split()
-            found = _meant(name, here, [" ".join(path) for path in _paths(root.command)])
-            hint = f" Did you mean {' or '.join(f'`{root.command_path} {path}`' for path in found)}?" if found else ""
+            suggestion = _meant(name, here, [" ".join(path) for path in _paths(root.command)])
+            hint = (
+                f" Did you mean {' or '.join(f'`{root.command_path} {path}`' for path in suggestion)}?"
+                if suggestion
+                else ""
+            )
             ctx.fail(f"No such command {args[0]!r}.{hint}")
         return super().resolve_command(ctx, args)
 
     def _full_name(self, args: list[str]) -> str:
         """Returns the name of the command that the first word stands for. A group can be singular or plural."""
-        word, following = (_SHORT_NAMES.get(each, each) for each in [*args, ""][:2])
+        word, following = (_SHORT_NAMES.get(word, word) for word in [*args, ""][:2])
         other = word.removesuffix("s") if word.endswith("s") else f"{word}s"
         group = self.load(other)
         # Both may exist: `klamm brokers` is a list, and `klamm broker` has the commands.
@@ -165,8 +169,13 @@ def _respelled(ctx: Any, command: Any, args: list[str]) -> Iterator[str]:
 
     Some commands have their own -o, --output, --format or --brokers. Those have no use for such values.
     """
-    options = {name: each for each in command.params if each.param_type_name == "option" for name in each.opts}
-    prints_json = any(each.name == "as_json" for each in command.params)
+    options = {
+        name: parameter
+        for parameter in command.params
+        if parameter.param_type_name == "option"
+        for name in parameter.opts
+    }
+    prints_json = any(parameter.name == "as_json" for parameter in command.params)
     words = iter(args)
     for word in words:
         name, has_value, value = ("-o=json" if word == "-ojson" else word).partition("=")
@@ -192,7 +201,7 @@ def _takes_cluster(command: Any) -> bool:
 
 
 def _cluster_options(ctx: Any, args: list[str]) -> list[str]:
-    """The options with which the user has named the cluster."""
+    """Returns the options with which the user has named the cluster."""
     servers = []
     for word, following in zip(args, [*args[1:], ""], strict=False):
         option, has_value, value = word.partition("=")
@@ -202,7 +211,7 @@ def _cluster_options(ctx: Any, args: list[str]) -> list[str]:
 
 
 def _count_command_words(group: Any, words: list[str]) -> int:
-    """How many of the first words name a command that can reach any cluster; 0 if they name none."""
+    """Returns how many of the first words name a command that can reach any cluster; 0 if they name none."""
     for count, word in enumerate(words, start=1):
         group = group.load(word)
         if not isinstance(group, Commands):
@@ -211,7 +220,7 @@ def _count_command_words(group: Any, words: list[str]) -> int:
 
 
 def _take_profile(ctx: Any, command: Any, args: list[str]) -> list[str]:
-    """Each command with --bootstrap-servers or --registry-url takes --profile. Notes it, and returns the rest."""
+    """Takes --profile from a command that has --bootstrap-servers or --registry-url. Notes it, and returns the rest."""
     if not _takes_cluster(command):
         return args
     words = iter(args)
@@ -231,7 +240,9 @@ def _take_profile(ctx: Any, command: Any, args: list[str]) -> list[str]:
 
 def _with_values(command: Any, args: list[str]) -> list[str]:
     """Gives an option such as `--bucket [URL]` an empty value if it has none. typer has no optional values."""
-    optional = {option for each in command.params if str(each.metavar).startswith("[") for option in each.opts}
+    optional = {
+        option for parameter in command.params if str(parameter.metavar).startswith("[") for option in parameter.opts
+    }
     pairs = zip(args, [*args[1:], "-"], strict=False)
     return [f"{word}=" if word in optional and following.startswith("-") else word for word, following in pairs]
 
@@ -271,6 +282,9 @@ def _meant(word: str, here: list[str], paths: list[str]) -> list[str]:
 
 
 def _is_typo(word: str, name: str) -> bool:
-    """True if the word looks like a typo of the name. A longer word, such as "cleanup" for "clean", is not one."""
+    """Returns True if the word looks like a typo of the name.
+
+    A longer word, such as "cleanup" for "clean", is not one.
+    """
     is_longer = word.count("-") > name.count("-") or len(word) > len(name) + 1
     return not is_longer and SequenceMatcher(None, word, name).ratio() > _TYPO_RATIO

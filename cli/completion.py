@@ -37,9 +37,9 @@ def complete_transactional_id(context: typer.Context, incomplete: str) -> list[s
 def _names(context: typer.Context, incomplete: str, names: Callable[[Admin], Iterable[str]]) -> list[str]:
     from .terminal.output import connected_admin, servers_of
 
-    found: list[str] = []
+    known_names: list[str] = []
     with suppress(Exception):  # shell completion must not print errors
         servers = servers_of(context, context.params.get("bootstrap_servers"))
         with connected_admin(servers) as admin:
-            found = sorted(name for name in names(admin) if name.startswith(incomplete))
-    return found
+            known_names = sorted(name for name in names(admin) if name.startswith(incomplete))
+    return known_names

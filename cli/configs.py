@@ -77,11 +77,11 @@ def describe_configs(
     elif not entries:
         say(f"Nothing is set in {target.words}. To see what applies, add --all.")
     elif target is _CLUSTER:
-        print_table(("broker setting", "cluster-wide default"), [(each.name, _shown(each)) for each in entries])
+        print_table(("broker setting", "cluster-wide default"), [(entry.name, _shown(entry)) for entry in entries])
     elif loggers is not None:
         print_table(("logger", "level"), [(entry.name, entry.value) for entry in entries])
     else:
-        rows = [(each.name, _shown(each), each.source.lower()) for each in entries]
+        rows = [(entry.name, _shown(entry), entry.source.lower()) for entry in entries]
         print_table(("setting", "value", "from"), rows)
 
 
@@ -144,7 +144,7 @@ def list_configured(bootstrap_servers: BootstrapServers = None, as_json: Json = 
     """List the groups that have settings of their own."""
     with connected_admin(bootstrap_servers) as admin:
         resources = admin.list_config_resources([ConfigResourceType.GROUP])
-    rows = [(each.resource_type.name.lower(), each.name) for each in resources]
+    rows = [(resource.resource_type.name.lower(), resource.name) for resource in resources]
     if as_json:
         print_json([{"type": kind, "name": name} for kind, name in rows])
     elif rows:

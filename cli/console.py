@@ -82,10 +82,10 @@ def console(
 
 def _registry(context: typer.Context, url: str | None) -> RegistrySettings | None:
     try:
-        found = registry_settings(url, context.meta.get(GIVEN_SERVERS), context.meta.get(PROFILE))
+        settings = registry_settings(url, context.meta.get(GIVEN_SERVERS), context.meta.get(PROFILE))
     except ValueError as error:
         raise DeployError(str(error)) from None
-    return found and replace(found, timeout_s=_REGISTRY_S_MAX)
+    return settings and replace(settings, timeout_s=_REGISTRY_S_MAX)
 
 
 def _is_here(servers: str) -> bool:
@@ -152,7 +152,10 @@ def _serve(
 
 
 def listen(host: str, port: int) -> socket.socket:
-    """:raises DeployError: another program listens there"""
+    """Opens the console's listening socket.
+
+    :raises DeployError: another program listens there
+    """
     try:
         return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
     except OSError as error:
@@ -164,7 +167,7 @@ def listen(host: str, port: int) -> socket.socket:
 
 
 def _without_user() -> dict[str, Any]:
-    """The security settings in the file that KLAMM_CLIENT_CONFIG names, except for who logs in."""
+    """Returns the security settings in the file that KLAMM_CLIENT_CONFIG names, except for who logs in."""
     from ..client.security import settings_in_file
 
     settings = settings_in_file()

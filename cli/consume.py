@@ -181,7 +181,7 @@ def consume(
                 registry_url=registry.settings if registry else "",
             )
             count = files.save(table.reader(), output, max_messages)
-        say(f"Wrote {count:,} row{'s' * (count != 1)} to {output}.", sys.stderr)
+        say(f"Wrote {count:,} {'row' if count == 1 else 'rows'} to {output}.", sys.stderr)
         return
     if latest or keep_bad or timezone or (prefix, sample_size) != ("_", 1000):
         raise typer.BadParameter("--latest, --keep-bad, --sample-size, --prefix and --timezone need --output")
@@ -262,13 +262,13 @@ def _parse_range(from_beginning: bool, offset: str | None, timestamp: str | None
     given = {"--from-beginning": from_beginning or None, "--offset": offset, "--timestamp": timestamp}
     if len(chosen := [name for name, value in given.items() if value is not None]) > 1:
         raise typer.BadParameter(f"{' and '.join(chosen)} cannot be used together")
-    found = RecordRange(START if from_beginning else END)
+    record_range = RecordRange(START if from_beginning else END)
     with reading_option("".join(chosen)):
         if offset is not None:
-            found = parse_offset_range(offset, now_ms())
+            record_range = parse_offset_range(offset, now_ms())
         if timestamp is not None:
-            found = parse_time_range(timestamp, now_ms())
-    return found._replace(end=END) if exit_at_end and found.end is None else found
+            record_range = parse_time_range(timestamp, now_ms())
+    return record_range._replace(end=END) if exit_at_end and record_range.end is None else record_range
 
 
 def _begin(
@@ -292,7 +292,7 @@ def _begin(
 
 
 def _print_jobs(servers: str | None, group: str, topics: list[str], count_max: int | None, layout: list[Part]) -> None:
-    """Ctrl-C is not a failure. A job is accepted only after its line was written."""
+    """Prints the jobs of a queue. Ctrl-C is not a failure. A job is accepted only after its line was written."""
     from ..client.share_consumer import ShareConsumer
 
     with connected_admin(servers) as admin:
@@ -316,8 +316,12 @@ def _print_records(
     layout: list[Part],
     decoding: Decoding | None,
 ) -> None:
-    """Ctrl-C is not a failure. A group commits only the records that were printed."""
-    output, prepare = sys.stdout.buffer, None if decoding is None else decoding.prepare
+    """Prints the records that the consumer reads.
+
+    Ctrl-C is not a failure. A group commits only the records that were printed.
+    """
+    output = sys.stdout.buffer
+    prepare = None if decoding is None else decoding.prepare
 
     def print_record(record: ConsumerRecord) -> None:
         for part in layout:

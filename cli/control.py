@@ -52,7 +52,7 @@ def control_of(folder: Path) -> Iterator[RemoteControl]:
 
 @contextmanager
 def kit_of(folder: Path) -> Iterator[Kit]:
-    """Like `control_of`, for what needs more than the control server."""
+    """Attaches a kit to the test cluster, for commands that need more than `control_of` offers."""
     from ..testing.kit import Kit  # imported here, because it imports grpc
 
     with control_of(folder) as control:
@@ -62,9 +62,9 @@ def kit_of(folder: Path) -> Iterator[Kit]:
 
 
 def request_as_json(request: SeenRequest) -> dict[str, Any]:
-    """The fields that a test in Python sees in its `repr`."""
+    """Returns the fields that a test in Python sees in its `repr`."""
 
     def plain(value: Any) -> dict[str, Any]:
-        return {each.name: getattr(value, each.name) for each in fields(value) if each.repr}
+        return {field.name: getattr(value, field.name) for field in fields(value) if field.repr}
 
-    return plain(request) | {"partitions": [plain(each) for each in request.partitions]}
+    return plain(request) | {"partitions": [plain(partition) for partition in request.partitions]}

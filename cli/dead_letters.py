@@ -52,7 +52,8 @@ def show(
     as_json: Json = False,
 ) -> None:
     """Show the jobs that a queue has dead-lettered, and why."""
-    servers, count = reachable_servers(bootstrap_servers), 0
+    servers = reachable_servers(bootstrap_servers)
+    count = 0
     kept: dict[int, deque[DeadLetter]] = {}  # by partition
 
     def keep(letter: DeadLetter) -> None:
@@ -61,16 +62,18 @@ def show(
         kept.setdefault(letter.record.partition, deque(maxlen=last)).append(letter)
 
     with connected_admin(servers) as admin:
-        found = _letters_of(admin, servers, queue, topic)
-        found.read(keep, with_sent=with_sent)
-    letters = sorted((each for some in kept.values() for each in some), key=lambda each: each.record.timestamp)[-last:]
+        all_letters = _letters_of(admin, servers, queue, topic)
+        all_letters.read(keep, with_sent=with_sent)
+    letters = sorted((letter for some in kept.values() for letter in some), key=lambda letter: letter.record.timestamp)[
+        -last:
+    ]
     if as_json:
-        print_json([_document(each) for each in letters])
+        print_json([_document(letter) for letter in letters])
     elif letters:
         columns = ("time", "topic", "partition", "offset", "attempts", "reason", "key", "value", "sent back")
-        print_table(*without_empty_columns(columns, [_row(each) for each in letters], columns[-3:]))
+        print_table(*without_empty_columns(columns, [_row(letter) for letter in letters], columns[-3:]))
     else:
-        print(f"{found.topic} has no dead letters of {queue}{'' if with_sent else ' that were not sent back'}.")
+        print(f"{all_letters.topic} has no dead letters of {queue}{'' if with_sent else ' that were not sent back'}.")
     if count > len(letters):
         say(f"These are the last {len(letters)} of {count}. For more, use --last.", sys.stderr)
 
@@ -110,7 +113,7 @@ def send_back(
 
 
 def queue_names(admin: Admin) -> list[str]:
-    """The ids of all share groups."""
+    """Returns the ids of all share groups."""
     return [group.group_id for group in admin.list_share_groups()]
 
 

@@ -42,22 +42,22 @@ def doctor(
         raise typer.BadParameter(str(error), param_hint="--allow") from None
     with client_errors():
         with connected_admin(bootstrap_servers) as admin:
-            found = admin.list_client_warnings()
+            listing = admin.list_client_warnings()
         now_ms = time.time() * 1000
         warnings = [
-            each
-            for each in found.warnings
-            if each.kind not in allowed
-            and client in (None, each.client)
-            and (minutes is None or now_ms - each.last_time_ms <= minutes * 60_000)
+            warning
+            for warning in listing.warnings
+            if warning.kind not in allowed
+            and client in (None, warning.client)
+            and (minutes is None or now_ms - warning.last_time_ms <= minutes * 60_000)
         ]
         if as_json:
-            print_json({"warnings": [asdict(each) for each in warnings], "unanswered": found.unanswered})
+            print_json({"warnings": [asdict(warning) for warning in warnings], "unanswered": listing.unanswered})
         else:
             for warning in warnings:
                 _show(warning, now_ms)
         problems = [f"{count_of(len(warnings), 'warning')} about clients"] if warnings else []
-        problems += [f"broker {broker_id} did not answer: {why}" for broker_id, why in found.unanswered.items()]
+        problems += [f"broker {broker_id} did not answer: {why}" for broker_id, why in listing.unanswered.items()]
         if problems:
             fail("; ".join(problems))
         if not as_json:

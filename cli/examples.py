@@ -130,8 +130,8 @@ def add_examples(command: Any) -> None:
     """Ends the help of a command with its example, and that of each command in a group with its lines of it."""
     lines = [line.strip() for line in EXAMPLES.get(command.name, "").strip().splitlines()]
     command.epilog = _epilog(lines)
-    for name, each in getattr(command, "commands", {}).items():
-        each.epilog = _epilog([line for line in lines if line.split()[1:3] == [command.name, name]])
+    for name, subcommand in getattr(command, "commands", {}).items():
+        subcommand.epilog = _epilog([line for line in lines if line.split()[1:3] == [command.name, name]])
 
 
 def _epilog(lines: list[str]) -> str | None:

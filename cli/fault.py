@@ -139,9 +139,9 @@ def list_faults(folder: Folder = FOLDER, as_json: Json = False) -> None:
     with control_of(folder) as control:
         faults = control.faults()
         if as_json:
-            print_json([_as_json(each) for each in faults])
+            print_json([_as_json(fault) for fault in faults])
         elif faults:
-            rows = [(each.id, as_arguments(each.rule), each.matched, each.hits, _state(each)) for each in faults]
+            rows = [(fault.id, as_arguments(fault.rule), fault.matched, fault.hits, _state(fault)) for fault in faults]
             print_table(("ID", "FAULT", "MATCHED", "HITS", "STATE"), rows)
         else:
             say("There are no faults. Add one with: klamm fault add")
@@ -220,11 +220,11 @@ def clear_faults(
     The exit code is 3 if one never fired or could not be carried out, because the test then did not cover it.
     """
     with control_of(folder) as control:
-        ids = [each.id for each in control.faults()]
+        ids = [fault.id for fault in control.faults()]
         control.clear()
         say(f"Removed {len(ids)} fault{'' if len(ids) == 1 else 's'}.")
-        unfired = [each for each in map(control.status, ids) if not each.hits and not allow_unfired]
-        problems = [f"{_named(each)} never fired: {_progress(control, each)}" for each in unfired]
+        unfired = [fault for fault in map(control.status, ids) if not fault.hits and not allow_unfired]
+        problems = [f"{_named(fault)} never fired: {_progress(control, fault)}" for fault in unfired]
         problems += control.end_interruptions()
     for problem in problems:
         say(f"klamm: {problem}", sys.stderr)
@@ -242,7 +242,7 @@ def _count(text: str) -> int | None:
 
 def _rule_of(options: Mapping[str, Any]) -> FaultRule:
     """Builds a rule from the options, which are named after the selector's fields and the kinds of actions."""
-    selection = {each.name: options[each.name] for each in fields(Selector)}
+    selection = {field.name: options[field.name] for field in fields(Selector)}
     selection["times"] = _count(options["times"])
     kinds = [kind for kind in get_args(ActionKind) if options[kind] is not None and options[kind] is not False]
     if len(kinds) != 1:
@@ -265,10 +265,13 @@ def _rule_of(options: Mapping[str, Any]) -> FaultRule:
 
 
 def _find(control: RemoteControl, fault_id: int | None) -> FaultStatus:
-    """:raises ValueError: there is no such fault"""
+    """Returns the fault with this id, or by default the newest one that was not removed.
+
+    :raises ValueError: there is no such fault
+    """
     if fault_id is not None:
         return control.status(fault_id)
-    present = [each for each in control.faults() if not each.is_removed]
+    present = [fault for fault in control.faults() if not fault.is_removed]
     if not present:
         raise ValueError("there is no fault; add one with: klamm fault add")
     return present[-1]

@@ -19,8 +19,10 @@ def describe(bootstrap_servers: BootstrapServers = None, as_json: Json = False) 
     """Show the level of metadata.version, and the newest one."""
     with connected_admin(bootstrap_servers) as admin:
         cluster = admin.describe_cluster()
-    now, newest = cluster.metadata_version, cluster.metadata_version_max
-    columns, rows = ("feature", "finalized", "newest"), [("metadata.version", now, newest)]
+    now = cluster.metadata_version
+    newest = cluster.metadata_version_max
+    columns = ("feature", "finalized", "newest")
+    rows = [("metadata.version", now, newest)]
     if as_json:
         print_json([dict(zip(columns, row, strict=True)) for row in rows])
         return

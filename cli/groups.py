@@ -120,7 +120,7 @@ def describe_groups(
 
 
 def reset_command(operation: Callable[..., list[OffsetChange]]) -> Any:
-    """The command that resets offsets with this operation. `klamm queues` has it, too."""
+    """Returns the command that resets offsets with this operation. `klamm queues` has it, too."""
 
     @client_errors()
     def reset_offsets(
@@ -317,7 +317,7 @@ def _names(admin: Admin) -> list[str]:
 
 
 def group_document(group: GroupDescription, lags: list[PartitionLag] | None = None) -> dict[str, Any]:
-    """A group as JSON."""
+    """Returns a group as JSON."""
     document: dict[str, Any] = group._asdict()
     document["members"] = [
         {**member._asdict(), "assignment": [partition._asdict() for partition in member.assignment]}

@@ -58,7 +58,10 @@ def logs(
 
 
 def _local_layout(folder: Path, servers: str | None, profile: str | None) -> ClusterLayout:
-    """:raises DeployError: the folder has no cluster, or another cluster is meant"""
+    """Returns the layout of the cluster in the folder.
+
+    :raises DeployError: the folder has no cluster, or another cluster is meant
+    """
     if folder == FOLDER or servers or profile:
         servers = remote_servers(servers, profile)
     layout = StandingCluster.load(folder).layout if exists(folder) else None
@@ -74,8 +77,11 @@ def _local_layout(folder: Path, servers: str | None, profile: str | None) -> Clu
 
 
 def _log_paths(layout: ClusterLayout, names: list[str]) -> list[Path]:
-    """:raises typer.BadParameter: there is no node with one of these names"""
-    paths = {name: each.log_path for each in layout.members for name in (each.name, each.process)}
+    """Returns the log files of the named nodes, or of all nodes if none is named.
+
+    :raises typer.BadParameter: there is no node with one of these names
+    """
+    paths = {name: node.log_path for node in layout.members for name in (node.name, node.process)}
     if layout.is_testing:
         paths["control"] = layout.folder / control_process.LOG_FILE
     wanted = [f"{BROKER}-{name}" if name.isdigit() else name.lower() for name in names] or list(paths)
@@ -94,16 +100,16 @@ class _LogFile:
 
     def new_lines(self, last: int | None) -> list[tuple[str, str]]:
         """Returns each line with its time. A line without one, as in a traceback, has that of the line before it."""
-        found = []
+        entries = []
         with suppress(FileNotFoundError), self._path.open("rb") as file:
             is_truncated = self._path.stat().st_size < self._position
             file.seek(0 if is_truncated else self._position)
             for data in deque(file, last):
                 line = data.decode(errors="replace").rstrip("\n")
                 self._time = time[0] if (time := _TIME.match(line)) else self._time
-                found.append((self._time, line))
+                entries.append((self._time, line))
             self._position = file.tell()
-        return found
+        return entries
 
 
 def _print_new_lines(files: list[_LogFile], last: int | None) -> None:

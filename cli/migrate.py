@@ -82,28 +82,29 @@ def plan(
     from ..migration import overview
 
     with _migration(context) as migration:
-        found = overview.plan(migration)
+        copy_plan = overview.plan(migration)
     if as_json:
-        print_json(asdict(found))
+        print_json(asdict(copy_plan))
     else:
         rows = []
-        for each in found.topics:
-            size = None if each.size_bytes is None else size_text(each.size_bytes)
-            settings = ", ".join(f"{name}={shown_value(name, value)}" for name, value in each.settings.items())
-            left_out = ", ".join(each.left_out_settings)
-            rows.append([each.name, each.action, each.partitions, size, settings or None, left_out or None])
+        for topic in copy_plan.topics:
+            size = None if topic.size_bytes is None else size_text(topic.size_bytes)
+            settings = ", ".join(f"{name}={shown_value(name, value)}" for name, value in topic.settings.items())
+            left_out = ", ".join(topic.left_out_settings)
+            rows.append([topic.name, topic.action, topic.partitions, size, settings or None, left_out or None])
         columns = ("topic", "action", "partitions", "size", "settings", "left out")
         print_table(*without_empty_columns(columns, rows, columns[3:]))
-        say(f"The new copies need {size_text(found.needed_bytes)}. The brokers have {size_text(found.free_bytes)}.")
-        _say_list("Groups:", found.groups)
-        _say_list("New ACLs:", found.acls)
-        _say_list("New quotas:", found.quotas)
-        if found.schema_versions:
-            say(f"The registry gets {count_of(found.schema_versions, 'version')} of schemas.")
-        _say_list("These users need a new password (`klamm users set USER`):", found.users_without_password)
-        for warning in found.warnings:
+        needed = size_text(copy_plan.needed_bytes)
+        say(f"The new copies need {needed}. The brokers have {size_text(copy_plan.free_bytes)}.")
+        _say_list("Groups:", copy_plan.groups)
+        _say_list("New ACLs:", copy_plan.acls)
+        _say_list("New quotas:", copy_plan.quotas)
+        if copy_plan.schema_versions:
+            say(f"The registry gets {count_of(copy_plan.schema_versions, 'version')} of schemas.")
+        _say_list("These users need a new password (`klamm users set USER`):", copy_plan.users_without_password)
+        for warning in copy_plan.warnings:
             say(warning)
-    _fail_for("these would not be copied:", found.problems)
+    _fail_for("these would not be copied:", copy_plan.problems)
 
 
 @commands.command()
@@ -175,24 +176,24 @@ def status(
 
     if source or from_config:
         with _migration(context) as migration:
-            found = overview.status(migration)
+            statuses = overview.status(migration)
     else:
         with _target(bootstrap_servers) as target:
-            found = overview.status_without_source(target, Selection(topics or (), excluded or ()))
+            statuses = overview.status_without_source(target, Selection(topics or (), excluded or ()))
     if as_json:
-        print_json([asdict(each) for each in found])
-    elif found:
+        print_json([asdict(topic) for topic in statuses])
+    elif statuses:
         rows = []
-        for each in found:
-            ago = None if each.lag_s is None else time_ago(1000 * each.lag_s)
-            groups = ", ".join(each.waiting_groups)
-            rows.append([each.name, each.state, each.lag, ago, each.lost or None, groups or None])
+        for topic in statuses:
+            ago = None if topic.lag_s is None else time_ago(1000 * topic.lag_s)
+            groups = ", ".join(topic.waiting_groups)
+            rows.append([topic.name, topic.state, topic.lag, ago, topic.lost or None, groups or None])
         columns = ("topic", "state", "lag", "caught up", "deleted before copied", "groups that wait")
         print_table(*without_empty_columns(columns, rows, columns[3:]))
-    if not found:
+    if not statuses:
         fail("there are no copies. To make some, run: klamm migrate copy --from HOST:PORT")
-    of_topics = [f"{each.name}: {each.problem}" for each in found if each.problem]
-    _fail_for("the copy needs attention:", [*of_topics, *sorted({each.copier_problems for each in found} - {""})])
+    of_topics = [f"{topic.name}: {topic.problem}" for topic in statuses if topic.problem]
+    _fail_for("the copy needs attention:", [*of_topics, *sorted({topic.copier_problems for topic in statuses} - {""})])
 
 
 @commands.command()
@@ -216,13 +217,13 @@ def verify(
     from ..migration import verification
 
     with _migration(context) as migration, progress_bar("comparing offsets and settings") as show:
-        found = verification.verify(migration, lambda done, total: show(done / max(1, total), "comparing records"))
+        report = verification.verify(migration, lambda done, total: show(done / max(1, total), "comparing records"))
     if as_json:
-        print_json(asdict(found))
-    _fail_for("the copies differ from the source:", [*found.differences, *found.changes])
+        print_json(asdict(report))
+    _fail_for("the copies differ from the source:", [*report.differences, *report.changes])
     if not as_json:
-        topics_text = f"{count_of(found.topics, 'topic')} with {count_of(found.partitions, 'partition')}"
-        say(f"{topics_text} and {count_of(found.groups, 'group')} are equal on both sides.")
+        topics_text = f"{count_of(report.topics, 'topic')} with {count_of(report.partitions, 'partition')}"
+        say(f"{topics_text} and {count_of(report.groups, 'group')} are equal on both sides.")
 
 
 @commands.command()

@@ -122,7 +122,7 @@ def print_plan(plan: MovePlan, as_json: bool) -> None:
 
 
 def _broker_rows(plan: MovePlan) -> list[tuple[object, ...]]:
-    """What each broker holds now and afterwards."""
+    """Returns what each broker holds now and afterwards."""
     brokers = plan.brokers
     counts = [[Counter[int](), Counter[int](), Counter[int]()] for _ in range(2)]
     for name, partition in plan.before.items():

@@ -139,14 +139,14 @@ def sample(
 
 
 def _three_hosts(text: str) -> list[str]:
-    """The hosts as they are written before a port."""
-    hosts = [each.strip().strip("[]") for each in text.split(",")]
-    has_port = any(each.count(":") == 1 for each in hosts)
+    """Returns the hosts as they are written before a port."""
+    hosts = [host.strip().strip("[]") for host in text.split(",")]
+    has_port = any(host.count(":") == 1 for host in hosts)
     if len(hosts) != 3 or len(set(hosts)) != 3 or has_port or not all(map(_HOST.fullmatch, hosts)):
         raise typer.BadParameter(
             "--hosts needs three different names or addresses without ports, such as 10.0.0.1,10.0.0.2,10.0.0.3"
         )
-    return [f"[{each}]" if ":" in each else each for each in hosts]
+    return [f"[{host}]" if ":" in host else host for host in hosts]
 
 
 def _for_machine(text: str, node_id: int, hosts: list[str]) -> str:
@@ -156,7 +156,7 @@ def _for_machine(text: str, node_id: int, hosts: list[str]) -> str:
         if line.startswith("node.id="):
             return f"node.id={node_id}\n"
         names_all = line.startswith("controller.quorum.voters=")
-        return _SAMPLE_HOST.sub(lambda found: hosts[(int(found[1]) if names_all else node_id) - 1], line)
+        return _SAMPLE_HOST.sub(lambda match: hosts[(int(match[1]) if names_all else node_id) - 1], line)
 
     return "".join(map(filled_in, text.splitlines(keepends=True)))
 

@@ -67,5 +67,5 @@ def act_on_node(folder: Path, role: Role, node: str, action: Callable[[StandingC
         except KeyError as error:
             raise typer.BadParameter(error.args[0], param_hint="N") from error
         action(cluster, spec)
-        others = [each.name for each in cluster.layout.in_process_of(spec) if each != spec]
+        others = [neighbour.name for neighbour in cluster.layout.in_process_of(spec) if neighbour != spec]
         return f"{spec.name} (with {', '.join(others)})" if others else spec.name

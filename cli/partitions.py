@@ -163,10 +163,13 @@ def move_to_disk(
 
     Clients can read and write during the move. To cancel it, name the directory that a replica is in.
     """
-    broker_id, scope = parse_node(broker, BROKER, "--broker"), parse_scope(topics, "TOPIC")
+    broker_id = parse_node(broker, BROKER, "--broker")
+    scope = parse_scope(topics, "TOPIC")
     with connected_admin(bootstrap_servers) as admin:
         chosen = [
-            name_of(each) for each in select_partitions(all_partitions(admin), scope) if broker_id in each.replicas
+            name_of(partition)
+            for partition in select_partitions(all_partitions(admin), scope)
+            if broker_id in partition.replicas
         ]
         if not chosen:
             raise KafkaError(f"broker {broker_id} has no replica of these partitions")
@@ -312,7 +315,8 @@ def _read_plan(file: Path) -> tuple[Assignment, DiskPlan]:
         document = json.loads(file.read_text(encoding="utf-8"))
         if document.get("version", FILE_VERSION) != FILE_VERSION:
             raise ValueError(f"version {document['version']} is not known")
-        assignment, disks = {}, dict[int, dict[TopicPartition, str]]()
+        assignment = {}
+        disks = dict[int, dict[TopicPartition, str]]()
         for entry in document["partitions"]:
             name = TopicPartition(str(entry["topic"]), int(entry["partition"]))
             replicas = assignment[name] = [int(broker) for broker in entry["replicas"]]

@@ -83,7 +83,8 @@ def _explained_delays() -> Iterator[None]:
     """Explains on standard error why records are delayed."""
     from ..client.produce.delays import logger  # imported late, like the producer
 
-    handler, level = _SayOnStderr(), logger.level
+    handler = _SayOnStderr()
+    level = logger.level
     logger.addHandler(handler)
     logger.setLevel(logging.INFO)
     try:
@@ -264,7 +265,7 @@ def produce(
 
 
 def _when(delay: str | None, at: str | None) -> dict[str, Any]:
-    """The arguments of `Producer.send` for these options.
+    """Returns the arguments of `Producer.send` for these options.
 
     :raises typer.BadParameter: they are not valid
     """
@@ -297,7 +298,10 @@ def _encoding(
 
 
 def _line_parser(key: str | None, key_separator: str | None, json_lines: bool) -> Callable[[bytes], NewRecord]:
-    """:raises typer.BadParameter: the options conflict, or the separator cannot be used"""
+    """Returns the function that turns a line into a record.
+
+    :raises typer.BadParameter: the options conflict, or the separator cannot be used
+    """
     if (key is not None) + (key_separator is not None) + json_lines > 1:
         raise typer.BadParameter("--key, --key-separator and --json cannot be used together")
     if key_separator is None:
@@ -310,7 +314,10 @@ def _line_parser(key: str | None, key_separator: str | None, json_lines: bool) -
 def _send_all(
     send: Callable[..., Any], lines: Iterable[bytes], record_of: Callable[[bytes], NewRecord], outcome: _Outcome
 ) -> None:
-    """:raises _LineError: at the first line that cannot be sent"""
+    """Sends a record for each line.
+
+    :raises _LineError: at the first line that cannot be sent
+    """
     for number, line in enumerate(lines, start=1):
         try:
             key, value, headers, timestamp_ms, partition = record_of(line)
@@ -324,7 +331,7 @@ def _send_all(
 
 @contextmanager
 def _all_or_none(producer: Producer) -> Iterator[None]:
-    """A transaction whose errors say that nothing was written, unless that is unknown."""
+    """Runs the block in a transaction. Its errors say that nothing was written, unless that is unknown."""
     try:
         with producer.transaction():
             yield
@@ -393,14 +400,15 @@ def _lines(stream: Iterable[bytes], advance: Callable[[int], None]) -> Iterator[
 
 
 def _split(separator: bytes, line: bytes) -> NewRecord:
-    key, found, value = line.partition(separator)
-    if not found:
+    key, has_separator, value = line.partition(separator)
+    if not has_separator:
         raise ValueError(f"it does not contain the key separator {separator.decode(errors='replace')!r}")
     return NewRecord(key, value)
 
 
 def _report(outcome: _Outcome, topic: str, is_new: bool) -> None:
-    print(f"Wrote {count_of(outcome.written, 'record')} to {topic}{' (new topic)' * is_new}.", file=sys.stderr)
+    remark = " (new topic)" if is_new else ""
+    print(f"Wrote {count_of(outcome.written, 'record')} to {topic}{remark}.", file=sys.stderr)
     if outcome.first_failure is not None:
         number, error = outcome.first_failure
         say(f"klamm: {count_of(outcome.failed, 'record')} failed, the first in line {number}: {error}", sys.stderr)

@@ -37,7 +37,7 @@ class Profile(NamedTuple):
 
 
 def profile_folder() -> Path:
-    """KLAMM_PROFILE_FOLDER, or else ~/.config/klamm/profiles, as the XDG Base Directory Specification says."""
+    """Returns KLAMM_PROFILE_FOLDER, or else ~/.config/klamm/profiles, as the XDG Base Directory Specification says."""
     if chosen := os.environ.get(FOLDER_VARIABLE):
         return Path(chosen)
     return Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "klamm", "profiles")
@@ -48,7 +48,10 @@ def profile_names() -> list[str]:
 
 
 def load_profile(name: str) -> Profile:
-    """:raises DeployError: there is none with this name, or its file has no address"""
+    """Reads the profile with this name.
+
+    :raises DeployError: there is none with this name, or its file has no address
+    """
     path = _path(name)
     if not path.is_file():
         hint = did_you_mean(name, {*profile_names(), LOCAL} - {name})
@@ -59,7 +62,10 @@ def load_profile(name: str) -> Profile:
 
 
 def create_profile(name: str, bootstrap_servers: str, settings: Mapping[str, str]) -> Profile:
-    """:raises DeployError: the name is taken, or the file could not hold a value"""
+    """Writes the file of a new profile.
+
+    :raises DeployError: the name is taken, or the file could not hold a value
+    """
     path = _path(name)
     if name == LOCAL:
         raise DeployError(f"the name {LOCAL!r} stands for the cluster in the current folder; choose another one")
@@ -86,7 +92,7 @@ def delete_profile(name: str) -> None:
 
 
 def current_profile() -> str | None:
-    """The name in KLAMM_PROFILE, or else the one that `klamm profile use` was given."""
+    """Returns the name in KLAMM_PROFILE, or else the one that `klamm profile use` was given."""
     return os.environ.get(PROFILE_VARIABLE) or _stored_profile()
 
 

@@ -57,18 +57,20 @@ class _OtherJobs(NamedTuple):
 def list_queues(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
     """List the queues, and how many jobs they have."""
     with connected_admin(bootstrap_servers) as admin:
-        found = [
+        summaries = [
             (g.group_id, len(g.members), backlog_of(at.values()), n) for g, at, n in _look(admin, queue_names(admin))
         ]
     if as_json:
-        print_json([{"group_id": g, "members": m, **backlog._asdict(), **n._asdict()} for g, m, backlog, n in found])
+        print_json(
+            [{"group_id": g, "members": m, **backlog._asdict(), **n._asdict()} for g, m, backlog, n in summaries]
+        )
         return
-    if not found:
+    if not summaries:
         say("There are no queues. To create one, run: klamm queues setup NAME")
         return
     columns = ("queue", "members", *_COUNTS, "scheduled", "dead letters")
-    print_table(columns, [(g, m, *backlog[:5], *n) for g, m, backlog, n in found])
-    for name, _, backlog, _ in found:
+    print_table(columns, [(g, m, *backlog[:5], *n) for g, m, backlog, n in summaries])
+    for name, _, backlog, _ in summaries:
         _print_problems(name, backlog)
 
 
@@ -84,14 +86,15 @@ def describe_queues(
 ) -> None:
     """Show the jobs in each partition, and the members."""
     with connected_admin(bootstrap_servers) as admin, suggesting(names or (), lambda: _all_groups(admin)):
-        found = list(_look(admin, names or queue_names(admin)))
+        queues = list(_look(admin, names or queue_names(admin)))
     if as_json:
-        print_json([{**_document(group, offsets), **others._asdict()} for group, offsets, others in found])
+        print_json([{**_document(group, offsets), **others._asdict()} for group, offsets, others in queues])
         return
-    if not found:
+    if not queues:
         print("There are no queues.")
-    for group, offsets, (scheduled, dead) in found:
-        members, later = count_of(len(group.members), "member"), "?" if scheduled is None else scheduled
+    for group, offsets, (scheduled, dead) in queues:
+        members = count_of(len(group.members), "member")
+        later = "?" if scheduled is None else scheduled
         letters = "? dead letters" if dead is None else count_of(dead, "dead letter")
         print(f"queue {group.group_id}   {group.state}   {members}   {later} scheduled   {letters}")
         _print_partitions(offsets)
@@ -106,7 +109,7 @@ def _look(
     """Yields each queue with its progress."""
     for group in admin.describe_share_groups(names).values():
         offsets = dict(sorted(admin.list_share_group_offsets(group.group_id).items()))
-        scheduled = admin.count_scheduled({each.topic for each in offsets})
+        scheduled = admin.count_scheduled({partition.topic for partition in offsets})
         yield group, offsets, _OtherJobs(scheduled, admin.count_dead_letters(group.group_id))
 
 
@@ -211,17 +214,19 @@ def _milliseconds(text: str | None, option: str) -> int | None:
 
 
 def _all_groups(admin: Admin) -> list[str]:
-    """A group of another type has an error of its own."""
+    """Returns the ids of groups of all types, because a group that is not a queue gets an error of its own."""
     return [group.group_id for group in admin.list_consumer_groups()]
 
 
 def _print_partitions(offsets: Mapping[TopicPartition, ShareOffsets]) -> None:
-    def counts(each: ShareOffsets) -> tuple[int | None, ...]:
-        known = each.lag, each.waiting, each.in_work, each.paused, each.archiving
-        return (None,) * len(known) if each.lag is None else known
+    def counts(state: ShareOffsets) -> tuple[int | None, ...]:
+        known = state.lag, state.waiting, state.in_work, state.paused, state.archiving
+        return (None,) * len(known) if state.lag is None else known
 
     columns = ("topic", "partition", "start offset", *_COUNTS, "attempts")
-    rows = [(*name, each.start_offset, *counts(each), attempts_text(each.attempts)) for name, each in offsets.items()]
+    rows = [
+        (*name, state.start_offset, *counts(state), attempts_text(state.attempts)) for name, state in offsets.items()
+    ]
     if rows:
         print_table(*without_empty_columns(columns, rows, ("attempts",)))
     else:
@@ -238,5 +243,5 @@ def _print_problems(queue: str, backlog: queues.Backlog) -> None:
 
 
 def _document(group: GroupDescription, offsets: Mapping[TopicPartition, ShareOffsets]) -> dict[str, Any]:
-    partitions = [{**name._asdict(), **each._asdict()} for name, each in offsets.items()]
+    partitions = [{**name._asdict(), **state._asdict()} for name, state in offsets.items()]
     return {**group_document(group), "partitions": partitions}

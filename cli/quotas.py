@@ -64,9 +64,9 @@ def list_quotas(
     """Show quotas, by default all."""
     parts = _entity(user, client_id, ip, default)
     with connected_admin(bootstrap_servers) as admin:
-        found = matching_quotas(admin.describe_client_quotas(), parts)
-    if found or as_json:
-        _print(found, as_json)
+        quotas = matching_quotas(admin.describe_client_quotas(), parts)
+    if quotas or as_json:
+        _print(quotas, as_json)
     elif parts:
         say(f"There are no quotas for {entity_text(parts)}. A default may apply: klamm quotas list")
     else:
@@ -156,15 +156,15 @@ def _required(entity: Entity) -> Entity:
 
 
 def _meant(quotas: Sequence[ClientQuota], entity: Entity, keys: list[str] | None) -> ClientQuota:
-    """The limits to delete. Ends the command if one of them is not set."""
-    found = [quota for quota in quotas if quota.entity == entity]
-    if not found:
+    """Returns the limits to delete. Ends the command if one of them is not set."""
+    matching = [quota for quota in quotas if quota.entity == entity]
+    if not matching:
         fail(f"{entity_text(entity)} has no quotas. To see all: klamm quotas list")
-    limits = found[0].limits
+    limits = matching[0].limits
     for key in keys or ():
         if key not in limits:
             fail(f"{entity_text(entity)} has no quota {key!r}{did_you_mean(key, limits)}")
-    return found[0]._replace(limits={key: limits[key] for key in keys or limits})
+    return matching[0]._replace(limits={key: limits[key] for key in keys or limits})
 
 
 def _print(quotas: Sequence[ClientQuota], as_json: bool) -> None:

@@ -132,7 +132,7 @@ class Encoding:
 
         record = parse_json_line(line, encode_json, always=[part for part in _PARTS if self._choices[part].schema])
         # A header with the old GUID would take precedence over the new id.
-        return record._replace(headers=tuple(each for each in record.headers if each[0] not in encoded))
+        return record._replace(headers=tuple(header for header in record.headers if header[0] not in encoded))
 
     def _encode(self, part: Part, text: bytes) -> bytes:
         if (encoder := self._encoder(part)) is None:
@@ -230,12 +230,14 @@ class Decoding:
         return json_line(record, more)
 
     def _reported(self, record: ConsumerRecord) -> dict[Part, Content]:
-        found = {part: self._contents[id(record), part] for part in self._parts if (id(record), part) in self._contents}
-        for part, content in found.items():
+        contents = {
+            part: self._contents[id(record), part] for part in self._parts if (id(record), part) in self._contents
+        }
+        for part, content in contents.items():
             if content.problem:
                 say(
                     f"klamm: {record.topic}-{record.partition}, offset {record.offset}: the {part} is shown as it is, "
                     f"because it cannot be decoded with schema {content.schema_id}: {printable(content.problem)}",
                     sys.stderr,
                 )
-        return found
+        return contents

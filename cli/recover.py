@@ -58,7 +58,7 @@ def recover(
     ]
     is_standing = not config and exists(folder)
     if is_standing and StandingCluster.load(folder).layout.is_secure:  # its folder has the passwords of its two users
-        options += [each.replace("--add-scram", "--if-users-lost", 1) for each in first_user_options(folder)]
+        options += [option.replace("--add-scram", "--if-users-lost", 1) for option in first_user_options(folder)]
     with lock(folder) if is_standing else contextlib.nullcontext():
         done = subprocess.run([sys.executable, "-P", "-m", "klamm.deploy.node.recover", *options], check=False)
     if done.returncode:
@@ -66,6 +66,9 @@ def recover(
 
 
 def _node_files(folder: Path) -> list[Path]:
-    """The files of the brokers and controllers of a local cluster. A schema registry has a file of the same name."""
+    """Returns the files of the brokers and controllers of a local cluster.
+
+    A schema registry has a file of the same name.
+    """
     check_folder(folder)
     return sorted(file for file in folder.glob(f"*/{CONFIG_FILE}") if not file.parent.name.startswith(f"{REGISTRY}-"))

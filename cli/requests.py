@@ -84,10 +84,10 @@ def requests(
         shown = _Requests(as_json=as_json, show_all=show_all or api is not None, is_hidden=warnings)
         mistakes = _Warnings(folder, selector, kinds_named(allow or ()), is_alone=warnings, as_json=as_json)
         if follow:
-            ended = [each for each in seen if each.outcome != "pending"]
+            ended = [request for request in seen if request.outcome != "pending"]
             shown.print_lines(ended, last)
             with contextlib.suppress(KeyboardInterrupt):
-                for new in _new_requests(control, after, {each.id for each in ended}):
+                for new in _new_requests(control, after, {request.id for request in ended}):
                     shown.print_lines(list(filter(selector.matches, new)))
                     mistakes.print_new_when_due()
         else:
@@ -103,7 +103,9 @@ class _Requests:
     """Prints requests as text or as JSON."""
 
     def __init__(self, *, as_json: bool, show_all: bool, is_hidden: bool) -> None:
-        self._as_json, self._show_all, self._is_hidden = as_json, show_all, is_hidden
+        self._as_json = as_json
+        self._show_all = show_all
+        self._is_hidden = is_hidden
         self._start: float | None = None
 
     def print_all(self, seen: list[SeenRequest], last: int | None) -> None:
@@ -113,10 +115,10 @@ class _Requests:
             print(timeline(seen, len(seen) if last is None else last) or "There are no such requests.", flush=True)
 
     def print_lines(self, seen: list[SeenRequest], last: int | None = None) -> None:
-        wanted = [each for each in seen if not self._is_hidden and (self._show_all or not is_background(each))]
-        for each in wanted[0 if last is None else max(0, len(wanted) - last) :]:
-            self._start = each.began if self._start is None else self._start
-            print(json.dumps(request_as_json(each)) if self._as_json else line_of(each, self._start), flush=True)
+        wanted = [request for request in seen if not self._is_hidden and (self._show_all or not is_background(request))]
+        for request in wanted[0 if last is None else max(0, len(wanted) - last) :]:
+            self._start = request.began if self._start is None else self._start
+            print(json.dumps(request_as_json(request)) if self._as_json else line_of(request, self._start), flush=True)
 
 
 class _Warnings:
@@ -126,20 +128,22 @@ class _Warnings:
         self, folder: Path, selector: Selector, allowed: Collection[str], *, is_alone: bool, as_json: bool
     ) -> None:
         self._finder = WarningFinder(AttachedCluster(folder, option_for(folder)))
-        self._selector, self._allowed = selector, allowed
-        self._is_alone, self._as_json = is_alone, as_json and is_alone
+        self._selector = selector
+        self._allowed = allowed
+        self._is_alone = is_alone
+        self._as_json = as_json and is_alone
         self._due = 0.0
         self.known: set[object] = set()
 
     def print_new(self) -> None:
-        for each in filter(self._is_wanted, self._finder.find()):
-            if (key := (each.kind, each.client, each.topic, each.group)) not in self.known:
+        for warning in filter(self._is_wanted, self._finder.find()):
+            if (key := (warning.kind, warning.client, warning.topic, warning.group)) not in self.known:
                 self.known.add(key)
                 stream = sys.stdout if self._is_alone else sys.stderr
                 if self._as_json:
-                    print(json.dumps(asdict(each)))
+                    print(json.dumps(asdict(warning)))
                 else:
-                    say(f"Warning {each}", stream)
+                    say(f"Warning {warning}", stream)
                 stream.flush()
 
     def print_new_when_due(self) -> None:
@@ -157,4 +161,4 @@ class _Warnings:
 def _new_requests(control: RemoteControl, after: int, shown: set[str]) -> Iterator[list[SeenRequest]]:
     while True:
         after, new = control.follow(after, _FOLLOW_SECONDS)
-        yield [each for each in new if each.id not in shown]
+        yield [request for request in new if request.id not in shown]

@@ -139,7 +139,7 @@ def _run_program(command: list[str], environment: Mapping[str, str], to_reaper: 
     to_reaper.write(f"{program.pid} {reaper.process_start_time(program.pid)}\n".encode())
     to_reaper.flush()
     send = program.send_signal
-    for each in early:
-        send(each)
+    for early_signal in early:
+        send(early_signal)
     code = program.wait()
     return code if code >= 0 else 128 - code

@@ -63,7 +63,7 @@ def _draft(
             raise typer.BadParameter(f"{target!r} must have the form SUBJECT:VERSION", param_hint="--reference")
         listed.append(Reference(name, subject, int(version)))
     schema_type = None if kind is None else SchemaType(parse_choice(kind, list(SchemaType), "--type"))
-    options = SourceOptions(schema_type, folders or (), [each.name for each in listed], is_open)
+    options = SourceOptions(schema_type, folders or (), [reference.name for reference in listed], is_open)
     return Draft(read_source(source, options), tuple(listed))
 
 
@@ -87,12 +87,12 @@ def register(
     draft = _draft(source, kind, folders, references, partial(subjects.is_open, client, subject))
     done = subjects.register(client, subject, draft, normalize=normalize)
     if as_json:
-        print_json(done[-1]._asdict() | {"imports": [each._asdict() for each in done[:-1]]})
+        print_json(done[-1]._asdict() | {"imports": [registered._asdict() for registered in done[:-1]]})
         return
-    for each in done:
-        what = f"version {each.version} of {each.subject}, with id {each.id}"
-        say(printable(f"Registered {what}." if each.is_new else f"It is already {what}."))
-        for warning in each.warnings:
+    for registered in done:
+        what = f"version {registered.version} of {registered.subject}, with id {registered.id}"
+        say(printable(f"Registered {what}." if registered.is_new else f"It is already {what}."))
+        for warning in registered.warnings:
             say(f"Warning: {printable(warning)}", sys.stderr)
 
 
@@ -174,8 +174,8 @@ def diff(
 
         def side(name: str) -> tuple[str, Schema, str]:
             if _is_version(name):
-                found = get_version(client, subject, int(name) if name.isdigit() else name)
-                return f"{subject}, version {found.version}", found.schema, found.schema.text
+                version = get_version(client, subject, int(name) if name.isdigit() else name)
+                return f"{subject}, version {version.version}", version.schema, version.schema.text
             draft = _draft(name, kind, folders, references, partial(subjects.is_open, client, subject))
             schema = subjects.complete_schema(client, subject, draft)
             return name, schema, sandbox.check(schema).stored  # as a registry would print it

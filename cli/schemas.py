@@ -43,13 +43,16 @@ def list_subjects(
     as_json: Json = False,
 ) -> None:
     """List the subjects and their versions."""
-    found = subjects.list_subjects(required_registry(context, registry_url), deleted=deleted)
+    summaries = subjects.list_subjects(required_registry(context, registry_url), deleted=deleted)
     if as_json:
-        print_json([each._asdict() for each in found])
-    elif not found:
+        print_json([summary._asdict() for summary in summaries])
+    elif not summaries:
         say("There are no subjects.")
     else:
-        rows = [(printable(each.subject), _numbers(each.versions), _numbers(each.deleted), *each[3:]) for each in found]
+        rows = [
+            (printable(summary.subject), _numbers(summary.versions), _numbers(summary.deleted), *summary[3:])
+            for summary in summaries
+        ]
         print_table(*output.without_empty_columns(("subject", "versions", "deleted", "id", "type"), rows, ["deleted"]))
 
 
@@ -76,19 +79,23 @@ def show(
     if schema_id is None:
         path = path_of("subjects", subject, "versions", version or "latest")
         with subject_errors(client, subject):
-            found = client.get(path, deleted=version is not None)
+            document = client.get(path, deleted=version is not None)
     else:
-        found = client.get(path_of("schemas", "ids" if schema_id.isdigit() else "guids", schema_id), subject=subject)
+        document = client.get(path_of("schemas", "ids" if schema_id.isdigit() else "guids", schema_id), subject=subject)
     if as_json:
-        print_json(found)
+        print_json(document)
         return
     with expected_shape():
-        kind = found.get("schemaType") or "AVRO"
-        facts = [f"{name} {found[name]}" for name in ("subject", "version", "id", "guid") if found.get(name)]
-        say(printable(", ".join([*facts, kind, *["soft-deleted"] * bool(found.get("deleted"))])), sys.stderr)
-        for each in found.get("references") or ():
-            say(printable(f"{each['name']} is version {each['version']} of {each['subject']}"), sys.stderr)
-        print(printable(readable_text(SchemaType[kind], found["schema"])))
+        kind = document.get("schemaType") or "AVRO"
+        facts = [f"{name} {document[name]}" for name in ("subject", "version", "id", "guid") if document.get(name)]
+        deleted = ["soft-deleted"] if document.get("deleted") else []
+        say(printable(", ".join([*facts, kind, *deleted])), sys.stderr)
+        for reference in document.get("references") or ():
+            say(
+                printable(f"{reference['name']} is version {reference['version']} of {reference['subject']}"),
+                sys.stderr,
+            )
+        print(printable(readable_text(SchemaType[kind], document["schema"])))
 
 
 commands.command("register")(schema_changes.register)
@@ -112,11 +119,14 @@ def verify(
     from ..client.consumer import Consumer  # here, because it imports grpc
 
     client = required_registry(context, registry_url)
-    bad, last = 0, (-1, -1)
+    bad = 0
+    last = (-1, -1)
 
     def report(misfit: Misfit) -> None:
         nonlocal bad, last
-        bad, last = bad + (misfit[:2] != last), misfit[:2]
+        if misfit[:2] != last:
+            bad += 1
+        last = misfit[:2]
         print(json.dumps(misfit._asdict()) if as_json else printable(str(misfit)))
 
     servers = reachable_servers(bootstrap_servers)
@@ -156,9 +166,9 @@ def config(
     }
     client = required_registry(context, registry_url)
     _change(client, "config", subject, {name: value for name, value in wanted.items() if value is not None}, unset)
-    found = subjects.get_config(client, subject)
-    _print_settings(found, as_json)
-    if strict and not found.get("strict"):
+    settings = subjects.get_config(client, subject)
+    _print_settings(settings, as_json)
+    if strict and not settings.get("strict"):
         fail(f"{client.name} does not have the setting strict, which is Klamm's own")
 
 
@@ -235,9 +245,9 @@ def delete(
 def export(context: typer.Context, registry_url: RegistryUrl = None) -> None:
     """Print all schemas, ids and settings as JSON."""
     client = required_registry(context, registry_url)
-    found = export_registry(client)
-    sys.stdout.write(found.to_json())
-    counts = f"{count_of(len(found.versions), 'version')} of {count_of(len(found.subjects), 'subject')}"
+    exported = export_registry(client)
+    sys.stdout.write(exported.to_json())
+    counts = f"{count_of(len(exported.versions), 'version')} of {count_of(len(exported.subjects), 'subject')}"
     say(f"Exported {counts} from {client.name}.", sys.stderr)
 
 

@@ -49,12 +49,12 @@ def list_set_aside(
 ) -> None:
     """List the records that the running brokers have set aside."""
     with connected_admin(bootstrap_servers) as admin:
-        found = [entry for entry in admin.list_set_aside() if topic in (None, entry.topic)]
+        entries = [entry for entry in admin.list_set_aside() if topic in (None, entry.topic)]
     if as_json:
-        print_json([{"name": name_of(entry), **entry._asdict()} for entry in found])
-    elif found:
-        _print(found)
-        say(f"To see the records: klamm set-aside export {name_of(found[-1])}")
+        print_json([{"name": name_of(entry), **entry._asdict()} for entry in entries])
+    elif entries:
+        _print(entries)
+        say(f"To see the records: klamm set-aside export {name_of(entries[-1])}")
     else:
         print("No records are set aside.")
 

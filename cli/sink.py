@@ -75,7 +75,9 @@ def sink(
     else:
         options |= {"kafka": read_properties(kafka_config), "registry_url": registry_url}
     options |= {"table": table, "upsert": upsert, "upkeep": upkeep, "prefix": prefix, "metrics": metrics}
-    logger, handler, stop = logging.getLogger("klamm.tables"), logging.StreamHandler(), threading.Event()
+    logger = logging.getLogger("klamm.tables")
+    handler = logging.StreamHandler()
+    stop = threading.Event()
     handler.setFormatter(logging.Formatter("%(asctime)s %(message)s", "%Y-%m-%d %H:%M:%S"))
     logger.setLevel(logging.INFO)
     logger.addHandler(handler)

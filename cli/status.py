@@ -43,8 +43,8 @@ def status(
     else:
         ask = _with_registry(_remote(servers), known_registry(context, None, REGISTRY_TIMEOUT_S))
     with client_errors():
-        found = wait_until_healthy(ask, timeout, _say_waiting) if wait else ask()
-        _show(found, as_json)
+        cluster_status = wait_until_healthy(ask, timeout, _say_waiting) if wait else ask()
+        _show(cluster_status, as_json)
 
 
 def _local(folder: Path) -> Callable[[], ClusterStatus]:
@@ -74,7 +74,7 @@ def _say_waiting(problems: list[str]) -> None:
     say(f"Waiting: {', '.join(problem.rstrip('.') for problem in problems)}", sys.stderr)
 
 
-def _show(found: ClusterStatus, as_json: bool) -> None:
+def _show(cluster_status: ClusterStatus, as_json: bool) -> None:
     """Prints the state.
 
     :raises DeployError: the cluster is not healthy
@@ -82,13 +82,13 @@ def _show(found: ClusterStatus, as_json: bool) -> None:
     from .terminal.tables import print_status
 
     if as_json:
-        print(json.dumps(found.to_json(), indent=2))
+        print(json.dumps(cluster_status.to_json(), indent=2))
     else:
-        print_status(found)
-    if len(found.nodes_down) == len(found.nodes):
+        print_status(cluster_status)
+    if len(cluster_status.nodes_down) == len(cluster_status.nodes):
         raise DeployError("the cluster is not running; start it with `klamm up`")
-    if not found.healthy:
-        raise DeployError(f"the cluster is not healthy:{_listed(found.problems)}")
+    if not cluster_status.healthy:
+        raise DeployError(f"the cluster is not healthy:{_listed(cluster_status.problems)}")
     if not as_json:
         print("The cluster is healthy.")
 

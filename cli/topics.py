@@ -138,7 +138,7 @@ def list_topics(
 ) -> None:
     """List the topics."""
     with connected_admin(bootstrap_servers) as admin:
-        topics = [each for each in admin.describe_topics() if internal or not each.is_system]
+        topics = [topic for topic in admin.describe_topics() if internal or not topic.is_system]
         full, reported = _cluster_state(admin)
     if as_json:
         print_json([{"name": topic.name, "partitions": len(topic.partitions)} for topic in topics])
@@ -178,13 +178,19 @@ def describe_topics(
         with suggesting(names or (), admin.list_topics):
             topics = admin.describe_topics(names or None)
         if under_replicated or unavailable:
-            found = (_with_problems(topic, under_replicated, unavailable) for topic in topics)
-            topics = [topic for topic in found if topic.partitions]
+            filtered = (_with_problems(topic, under_replicated, unavailable) for topic in topics)
+            topics = [topic for topic in filtered if topic.partitions]
         resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
         configs = admin.describe_configs(resources) if resources else {}
         full, reported = _cluster_state(admin, warning=_NO_CONTROLLER)
         tiered = {resource.name for resource in resources if may_be_tiered(configs[resource])}
-        led = [name_of(each) for it in topics if it.name in tiered for each in it.partitions if each.leader is not None]
+        led = [
+            name_of(partition)
+            for topic in topics
+            if topic.name in tiered
+            for partition in topic.partitions
+            if partition.leader is not None
+        ]
         tiers = admin.describe_tiers(led, within_ms=_TIERS_MS_MAX) if led else {}
     if as_json:
         pairs = zip(topics, resources, strict=True)
@@ -198,13 +204,15 @@ def describe_topics(
             say(refusal.message)
         print(f"id: {topic.topic_id}")
         set_here = [
-            f"{each.name}={shown_value(each.name, each.value)}" for each in configs[resource] if each.source == "TOPIC"
+            f"{entry.name}={shown_value(entry.name, entry.value)}"
+            for entry in configs[resource]
+            if entry.source == "TOPIC"
         ]
         print(f"settings: {', '.join(set_here) or 'all defaults'}")
         columns = ("partition", "leader", "epoch", "replicas", "isr", *_RARE)
         print_table(*without_empty_columns(columns, [_row(partition) for partition in topic.partitions], _RARE))
-        if found_tiers := _tiers_of(topic, tiers):
-            rows = [(number, *each[:-1], size_text(each.bucket_bytes)) for number, each in found_tiers.items()]
+        if topic_tiers := _tiers_of(topic, tiers):
+            rows = [(number, *tier[:-1], size_text(tier.bucket_bytes)) for number, tier in topic_tiers.items()]
             print_table(("partition", "start", "on disk from", "uploaded below", "in the bucket"), rows)
         if problems := _problems_of(topic, reported):
             say("\n".join(map(line_of, problems)))
@@ -226,8 +234,8 @@ def topic_offsets(
             topics = admin.describe_topics(names or None)
         described = [partition for topic in topics for partition in topic.partitions]
         partitions = [name_of(partition) for partition in described]
-        found = offsets_by_time(admin, partitions, (EARLIEST, LATEST), described)
-    rows = [(*name, *(found.get(name, {}).get(at) for at in (EARLIEST, LATEST))) for name in partitions]
+        offsets = offsets_by_time(admin, partitions, (EARLIEST, LATEST), described)
+    rows = [(*name, *(offsets.get(name, {}).get(at) for at in (EARLIEST, LATEST))) for name in partitions]
     if as_json:
         columns = ("topic", "partition", "log_start_offset", "log_end_offset")
         print_json([dict(zip(columns, row, strict=True)) for row in rows])
@@ -282,7 +290,9 @@ def delete_topics(
     That includes delayed records, and the topics NAME.delayed and NAME.ladder in which they wait.
     """
     with connected_admin(bootstrap_servers) as admin, suggesting(names, admin.list_topics):
-        also = [each.name for each in admin.describe_topics() if each.main_topic in names and each.name not in names]
+        also = [
+            topic.name for topic in admin.describe_topics() if topic.main_topic in names and topic.name not in names
+        ]
         what = f"topic{'s' if len(names + also) > 1 else ''} {', '.join(names + also)}"
         if also and (scheduled := admin.count_scheduled(names)):
             what += f" ({count_of(scheduled, 'scheduled record')})"
@@ -307,7 +317,7 @@ def _replication_factor(topic: TopicInfo) -> int:
 
 
 def _cluster_state(admin: Admin, warning: str | None = None) -> tuple[set[int], ProblemList]:
-    """The brokers whose disks are full, and the problems of the nodes; none if there is no active controller.
+    """Returns the brokers whose disks are full, and the problems of the nodes; none if there is no active controller.
 
     :param warning: printed in that case
     """
@@ -323,8 +333,8 @@ def _cluster_state(admin: Admin, warning: str | None = None) -> tuple[set[int], 
 
 
 def _problems_of(topic: TopicInfo, reported: ProblemList) -> list[Problem]:
-    found = of_topic(topic.name, reported)
-    return [*found.faults, *found.notices]
+    problems = of_topic(topic.name, reported)
+    return [*problems.faults, *problems.notices]
 
 
 def _row(partition: PartitionInfo) -> tuple[object, ...]:
@@ -342,7 +352,9 @@ def _row(partition: PartitionInfo) -> tuple[object, ...]:
 
 
 def _tiers_of(topic: TopicInfo, tiers: Tiers) -> dict[int, PartitionTiers]:
-    return {each.partition: tiers[name_of(each)] for each in topic.partitions if name_of(each) in tiers}
+    return {
+        partition.partition: tiers[name_of(partition)] for partition in topic.partitions if name_of(partition) in tiers
+    }
 
 
 def _document(
@@ -353,7 +365,7 @@ def _document(
         "topic_id": str(topic.topic_id),
         "is_internal": topic.is_internal,
         "partitions": [partition._asdict() for partition in topic.partitions],
-        "tiers": [{"partition": number, **each._asdict()} for number, each in _tiers_of(topic, tiers).items()],
+        "tiers": [{"partition": number, **tier._asdict()} for number, tier in _tiers_of(topic, tiers).items()],
         "configs": {entry.name: {"value": entry.value, "source": entry.source} for entry in configs},
         "write_refusals": [refusal._asdict() for refusal in write_refusals(topic, configs, full)],
         "problems": [asdict(problem) for problem in _problems_of(topic, reported)],

@@ -64,11 +64,11 @@ def list_transactions(
     """List the transactional ids and their states."""
     states = [parse_state(text, _STATES) for text in state or ()]
     with connected_admin(bootstrap_servers) as admin:
-        found = admin.list_transactions(states, duration_filter_ms=int(older_than * 1000))
+        transactions = admin.list_transactions(states, duration_filter_ms=int(older_than * 1000))
     if as_json:
-        print_json([entry._asdict() for entry in found])
-    elif found:
-        print_table(("transactional id", "producer id", "state"), found)
+        print_json([entry._asdict() for entry in transactions])
+    elif transactions:
+        print_table(("transactional id", "producer id", "state"), transactions)
     else:
         print("There are no transactions like this." if states or older_than else "There are no transactional ids.")
 
@@ -84,11 +84,11 @@ def describe_transactions(
 ) -> None:
     """Show the producers and partitions of transactional ids."""
     with connected_admin(bootstrap_servers) as admin, _suggesting(admin, transactional_ids):
-        found = list(admin.describe_transactions(transactional_ids).values())
+        transactions = list(admin.describe_transactions(transactional_ids).values())
     if as_json:
-        print_json([_document(entry) for entry in found])
+        print_json([_document(entry) for entry in transactions])
         return
-    for entry in found:
+    for entry in transactions:
         print(f"transactional id {entry.transactional_id}   {entry.state}")
         row = (
             _time(entry.transaction_start_time_ms),
@@ -122,24 +122,25 @@ def find_hanging(
     """
     before_ms = time.time() * 1000 - older_than * 1000
     with connected_admin(bootstrap_servers) as admin:
-        found = [entry for entry in admin.list_open_transactions() if entry.since_ms <= before_ms]
+        open_transactions = [entry for entry in admin.list_open_transactions() if entry.since_ms <= before_ms]
     if as_json:
-        print_json([_open_document(entry) for entry in found])
+        print_json([_open_document(entry) for entry in open_transactions])
         return
-    if not found:
+    if not open_transactions:
         print(f"No transaction has been open for more than {older_than:g} s.")
         return
     columns = ("topic", "partition", "first offset", "records waiting", "open since", "transactional id", "client id")
-    print_table((*columns, "host", "producer id", "state"), [_open_row(entry) for entry in found])
-    if hanging := [entry for entry in found if state_of(entry) == "hangs"]:
-        (topic, number), producer_id = hanging[0].topic_partition, hanging[0].producer.producer_id
+    print_table((*columns, "host", "producer id", "state"), [_open_row(entry) for entry in open_transactions])
+    if hanging := [entry for entry in open_transactions if state_of(entry) == "hangs"]:
+        topic, number = hanging[0].topic_partition
+        producer_id = hanging[0].producer.producer_id
         say(
             "A transaction that hangs stays open until you abort it: "
             f"klamm transactions abort --topic {topic} --partition {number} --producer-id {producer_id}"
         )
-    if any(entry.is_hidden for entry in found):
+    if any(entry.is_hidden for entry in open_transactions):
         say("To see who owns the hidden ones, you need the right to describe all transactional ids.")
-    owned = [entry.transaction for entry in found if entry.transaction is not None]
+    owned = [entry.transaction for entry in open_transactions if entry.transaction is not None]
     if abortable := [owner.transactional_id for owner in owned if not is_ending(owner)]:
         say(f"Brokers abort open ones when they time out. To do it now: klamm transactions abort {abortable[0]}")
     if any(map(is_ending, owned)):

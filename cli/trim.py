@@ -60,18 +60,18 @@ def trim_topic(
     before = _position(offset, timestamp)
     with connected_admin(bootstrap_servers) as admin, suggesting([topic], admin.list_topics):
         plan = plan_trim(admin, topic, set(partition or ()), before)
-        count = sum(each.offset_count for each in plan)
+        count = sum(trim.offset_count for trim in plan)
         if count:
             check_trimmable(admin, topic)
         what = f"the records at {count_of(count, 'offset')} of topic {topic}"
         if not as_json:
-            rows = [(*each[1:-1], each.offset_count) for each in plan]
+            rows = [(*trim[1:-1], trim.offset_count) for trim in plan]
             print_table(("partition", "old start", "new start", "end", "offsets to delete"), rows)
         if count and not dry_run:
             confirm(f"Delete {what}", bootstrap_servers, yes=yes)
             trim(admin, plan)
     if as_json:
-        print_json({"executed": not dry_run, "partitions": [each._asdict() for each in plan]})
+        print_json({"executed": not dry_run, "partitions": [trim._asdict() for trim in plan]})
     elif count:
         say(f"{'Would delete' if dry_run else 'Deleted'} {what} on {cluster_at(bootstrap_servers)}.")
     else:
@@ -79,7 +79,10 @@ def trim_topic(
 
 
 def _position(offset: str | None, timestamp: str | None) -> Position:
-    """:raises typer.BadParameter: the options name no single place, or one in the future"""
+    """Returns the position at which the topic should start.
+
+    :raises typer.BadParameter: the options name no single place, or one in the future
+    """
     if (offset is None) == (timestamp is None):
         raise typer.BadParameter("say where the topic should start: use either --offset or --timestamp")
     if offset is None or offset.startswith("@"):  # the latter as in rpk

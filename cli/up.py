@@ -148,7 +148,8 @@ def up(
         check_ports(options.plan())
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with lock(folder):
-        is_existing, had_bucket = exists(folder), (folder / BUCKET_FOLDER).exists()
+        is_existing = exists(folder)
+        had_bucket = (folder / BUCKET_FOLDER).exists()
         cluster = existing_cluster(folder, options) if is_existing else StandingCluster.create(folder, options.plan())
         states = cluster.states()
         is_new_start = all(states[spec.name] is ProcessState.DOWN for spec in cluster.layout.nodes)
@@ -307,10 +308,12 @@ def check_ports(plan: ClusterPlan) -> None:
     :raises DeployError: other programs use some of them, or they need root permissions
     """
     ports = _ports_by_option(plan)
-    for one, other in combinations(ports, 2):
-        if set(ports[one]) & set(ports[other]):
+    for option, other in combinations(ports, 2):
+        if set(ports[option]) & set(ports[other]):
             # The defaults do not overlap, so the user chose at least one of the two.
-            moved, kept = (other, one) if ports[one] == _ports_by_option(_DEFAULT).get(one) else (one, other)
+            moved, kept = (
+                (other, option) if ports[option] == _ports_by_option(_DEFAULT).get(option) else (option, other)
+            )
             message = f"{_shown(ports[moved])} would overlap with {_shown(ports[kept])} of {kept}; choose another port"
             raise typer.BadParameter(message, param_hint=moved)
     taken = {option: error for option in ports if (error := _first_taken(plan.host, ports[option])) is not None}
@@ -372,7 +375,8 @@ def _with_bucket(cluster: StandingCluster, bucket: bool | str) -> StandingCluste
 
 def _with_registry(cluster: StandingCluster, options: UpOptions) -> StandingCluster:
     """Adds the schema registry that the options ask for. While it is down, it can move to another port."""
-    layout, port = cluster.layout, options.plan().registry_port
+    layout = cluster.layout
+    port = options.plan().registry_port
     present = layout.registries[0] if layout.registries else None
     if port is None or (present is not None and options.registry_port in (None, present.port)):
         return cluster

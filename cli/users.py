@@ -41,11 +41,11 @@ Mechanism = Annotated[
 def list_users(bootstrap_servers: BootstrapServers = None, as_json: Json = False) -> None:
     """List the users."""
     with connected_admin(bootstrap_servers) as admin:
-        found = admin.describe_user_scram_credentials()
+        credentials = admin.describe_user_scram_credentials()
     if as_json:
-        print_json([entry._asdict() for entry in found])
-    elif found:
-        print_table(("user", "mechanism", "iterations"), found)
+        print_json([entry._asdict() for entry in credentials])
+    elif credentials:
+        print_table(("user", "mechanism", "iterations"), credentials)
     else:
         say("There are no users. To create one: klamm users set NAME")
 
@@ -80,10 +80,12 @@ def set_password(
     wanted = None if mechanism is None else mechanism.upper()
     with connected_admin(bootstrap_servers) as admin:
         # Look this up before the change, which may replace the password that this command logs in with.
-        known = [each.mechanism for each in admin.describe_user_scram_credentials() if each.user == name]
+        known = [
+            credential.mechanism for credential in admin.describe_user_scram_credentials() if credential.user == name
+        ]
         admin.set_password(name, password, wanted, iterations)
     print(f"User {name} can log in with {wanted or ' and '.join(known) or 'SCRAM-SHA-512'}.")
-    others = [each for each in known if wanted not in (None, each)]
+    others = [other for other in known if wanted not in (None, other)]
     if others:
         print(f"Its password for {' and '.join(others)} has not changed.")
     own = settings_in_file()
@@ -102,9 +104,9 @@ def delete_user(
     """
     with connected_admin(bootstrap_servers) as admin:
         known = admin.describe_user_scram_credentials()
-        mechanisms = [each.mechanism for each in known if each.user == name]
+        mechanisms = [credential.mechanism for credential in known if credential.user == name]
         if not mechanisms:
-            fail(f"user {name!r} does not exist{did_you_mean(name, {each.user for each in known})}")
+            fail(f"user {name!r} does not exist{did_you_mean(name, {credential.user for credential in known})}")
         what = f"user {name}" if mechanism is None else f"the {mechanism.upper()} login of user {name}"
         confirm(f"Delete {what}", bootstrap_servers, yes=yes)
         admin.delete_password(name, mechanism.upper() if mechanism else None)
@@ -112,7 +114,10 @@ def delete_user(
 
 
 def read_password(name: str, file: Path | None) -> str:
-    """The first line of the file or of standard input. On a terminal, asks for it twice and does not show it."""
+    """Returns the first line of the file or of standard input.
+
+    On a terminal, asks for it twice and does not show it.
+    """
     if file is None and sys.stdin.isatty():
         prompted: str = typer.prompt(f"Password for {name}", hide_input=True, confirmation_prompt=True, err=True)
         return prompted

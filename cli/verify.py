@@ -52,13 +52,13 @@ def verify(
             def on_progress(now: Progress) -> None:
                 show(now.share, f"{now.partitions_done} of {now.partitions} partitions")
 
-            found = asyncio.run(compare(topics or (), on_progress, **settings))
+            report = asyncio.run(compare(topics or (), on_progress, **settings))
         if as_json:
-            print_json(found.to_json())
+            print_json(report.to_json())
         else:
-            for line in found.lines:
+            for line in report.lines:
                 say(line)
-        if not found.ok:
-            fail(found.summary)
+        if not report.ok:
+            fail(report.summary)
         if not as_json:
-            say(found.summary)
+            say(report.summary)

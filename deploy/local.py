@@ -91,7 +91,9 @@ class LocalCluster:
         host: str = "127.0.0.1",
         command: Command = node_command,
     ) -> None:
-        """`data_folder` is kept when the cluster ends. Without it, a temporary folder is created and removed.
+        """Configures the cluster.
+
+        `data_folder` is kept when the cluster ends. Without it, a temporary folder is created and removed.
 
         `settings` are any of docs/reference/configuration.md; each goes to the nodes that need it. In `broker_config`
         and `controller_config`, one that both roles have goes to that role only. The ids of the brokers count up
@@ -273,7 +275,8 @@ class LocalCluster:
         wait = wait or self._lacks_settings
         try:
             if spare is not None:
-                self._own, brokers_await_all = spare, bool(spare.layout.brokers)
+                self._own = spare
+                brokers_await_all = bool(spare.layout.brokers)
             else:
                 brokers_await_all = self._owned.order(await_all_brokers=wait)
                 if takes_part_in_spares:
@@ -420,7 +423,7 @@ class LocalCluster:
         self.start_node(node, timeout_s=timeout_s)
 
     def is_running(self, node: int | str | NodeSpec) -> bool:
-        """True if the process of the node is running, and neither paused nor cut off."""
+        """Returns True if the process of the node is running, and neither paused nor cut off."""
         return self.state_of(node) is ProcessState.RUNNING
 
     def state_of(self, node: int | str | NodeSpec) -> ProcessState:
@@ -448,8 +451,8 @@ class LocalCluster:
     def partition(self, topic: str, partition: int = 0) -> PartitionDescription | None:
         """Returns leader, epochs, replicas and in-sync replicas of a partition, or None if it is not known yet."""
         description = self.observer.topic(topic)
-        found = [p for p in description.partitions if p.partition == partition] if description else []
-        return found[0] if found else None
+        matching = [p for p in description.partitions if p.partition == partition] if description else []
+        return matching[0] if matching else None
 
     def leader_of(self, topic: str, partition: int = 0) -> int | None:
         """Returns the broker that leads the partition, or None."""
@@ -544,8 +547,8 @@ class LocalCluster:
 
     def _forget(self, spec: NodeSpec) -> None:
         if self._observer is not None:
-            for each in self._layout.in_process_of(spec):
-                self._observer.forget(each.name)
+            for node in self._layout.in_process_of(spec):
+                self._observer.forget(node.name)
 
     def _forget_connections(self) -> None:
         self._users.close()

@@ -152,7 +152,10 @@ class OwnedCluster:
             raise ClusterStateError(f"some files of the cluster could not be removed; see {self.layout.folder}")
 
     def begin_to_close(self) -> subprocess.Popen[bytes]:
-        """Like `close`, but only renames the temporary folder. Returns the reaper, which removes it and then ends."""
+        """Closes the cluster like `close`, but only renames the temporary folder.
+
+        Returns the reaper, which removes it and then ends.
+        """
         assert self._reaper is not None and self.arguments.data_folder is None
         self._release()
         with contextlib.suppress(OSError):  # the reaper removes it under either name
@@ -187,7 +190,8 @@ class OwnedCluster:
 
 
 def _lay_out(arguments: ClusterArguments, token: str, ports: list[int]) -> ClusterLayout:
-    brokers, controllers = arguments.brokers, arguments.controllers
+    brokers = arguments.brokers
+    controllers = arguments.controllers
     folder = arguments.data_folder or Path(tempfile.gettempdir()) / f"klamm-{token[:12]}"
     return lay_out(
         folder.absolute(),

@@ -31,7 +31,7 @@ _REMOVALS_MAX: Final = 2
 
 
 def can_be_spare(arguments: ClusterArguments) -> bool:
-    """True unless the moment of the start may matter, because the nodes read the program's files or need new
+    """Returns True unless the moment of the start may matter, because the nodes read the program's files or need new
     certificates.
     """
     values = (*arguments.settings.brokers.values(), *arguments.settings.controllers.values())
@@ -73,7 +73,8 @@ class SpareCluster:
             spare = self._spare
             if spare is None or spare.kind != _kind_of(arguments):
                 return None
-            self._spare, self._last_kind = None, spare.kind
+            self._spare = None
+            self._last_kind = spare.kind
             spare.expiry.cancel()
         cluster = spare.cluster
         with contextlib.ExitStack() as on_failure:
@@ -86,7 +87,7 @@ class SpareCluster:
         return None
 
     def prepare(self, arguments: ClusterArguments) -> None:
-        """While a program waits for its first cluster, prepares the spare. Call `drop_prepared` in the end."""
+        """Prepares the spare while a program waits for its first cluster. Call `drop_prepared` in the end."""
         with self._lock:
             if self._last_kind is None and self._prepared is None:
                 with contextlib.suppress(DeployError, OSError), contextlib.ExitStack() as on_failure:
@@ -103,10 +104,14 @@ class SpareCluster:
                 _discard(prepared)
 
     def note_start(self, arguments: ClusterArguments) -> bool:
-        """A cluster has become ready. If another like it will probably follow, starts a spare and returns True."""
+        """Notes that a cluster has become ready.
+
+        If another like it will probably follow, starts a spare and returns True.
+        """
         kind = _kind_of(arguments)
         with self._lock:
-            is_likely, self._last_kind = self._last_kind in (None, kind), kind
+            is_likely = self._last_kind in (None, kind)
+            self._last_kind = kind
             if not is_likely or (self._spare is not None and self._spare.kind == kind):
                 return is_likely
             self.discard()
@@ -116,7 +121,8 @@ class SpareCluster:
                 on_failure.callback(_discard, cluster)
                 cluster.order(await_all_brokers=True)
                 expiry = threading.Timer(UNUSED_SECONDS_MAX, self._expire, [cluster])
-                expiry.name, expiry.daemon = "klamm-spare-cluster", True
+                expiry.name = "klamm-spare-cluster"
+                expiry.daemon = True
                 expiry.start()
                 self._spare = _Spare(kind, cluster, expiry)
                 on_failure.pop_all()
@@ -133,7 +139,7 @@ class SpareCluster:
         """Ends a cluster, and leaves the removal of its files to its reaper, so that the next test need not wait."""
         reaper = cluster.begin_to_close()
         with self._lock:
-            self._reapers = [*(each for each in self._reapers if each.poll() is None), reaper]
+            self._reapers = [*(reaper for reaper in self._reapers if reaper.poll() is None), reaper]
             while len(self._reapers) > _REMOVALS_MAX:
                 self._reapers.pop(0).wait()
 
@@ -158,7 +164,9 @@ class SpareCluster:
         """
         self._lock = threading.RLock()
         self._of_parents += [self._spare, self._prepared, self._reapers]  # if freed, they would warn that they run
-        self._spare, self._prepared, self._reapers = None, None, []
+        self._spare = None
+        self._prepared = None
+        self._reapers = []
 
     def _expire(self, cluster: OwnedCluster) -> None:
         with self._lock:
@@ -167,7 +175,7 @@ class SpareCluster:
 
 
 def _kind_of(arguments: ClusterArguments) -> object:
-    """Everything that decides what a cluster is like if it starts now."""
+    """Returns everything that decides what a cluster is like if it starts now."""
     environment = node_environment({})
     inherited = inherited_state(environment) or (variables_that_matter(environment), os.geteuid())
     return arguments, tempfile.gettempdir(), inherited

@@ -21,7 +21,9 @@ _RESPONSE_BYTES_MAX: Final = 1 << 20
 
 
 def bearer_token(properties: Mapping[str, str], options: Mapping[str, str]) -> str:
-    """`options` are those of the JAAS module. The properties of Kafka 4.1 take precedence over them (KIP-1139).
+    """Returns a token from the file or the provider that the properties name.
+
+    `options` are those of the JAAS module. The properties of Kafka 4.1 take precedence over them (KIP-1139).
 
     :raises KafkaConfigurationError: a setting is missing, or the provider refuses the credentials
     :raises OSError: the file or the provider cannot be reached

@@ -49,9 +49,14 @@ class ClientSettings:
 
     @classmethod
     def at(cls, servers: str, properties: Mapping[str, str] | None = None) -> ClientSettings:
-        """:raises KafkaConfigurationError: `servers` is no list of HOST:PORT"""
-        addresses = (each.strip().rpartition("://")[2] for each in servers.split(","))  # PLAINTEXT://kafka:9092
-        return cls(parse_bootstrap_servers(re.sub("^:", "localhost:", each) for each in addresses), properties or {})
+        """Returns the settings for these bootstrap servers.
+
+        :raises KafkaConfigurationError: `servers` is no list of HOST:PORT
+        """
+        addresses = (server.strip().rpartition("://")[2] for server in servers.split(","))  # PLAINTEXT://kafka:9092
+        return cls(
+            parse_bootstrap_servers(re.sub("^:", "localhost:", address) for address in addresses), properties or {}
+        )
 
     def number(self, name: str, default: int) -> int:
         """Returns a property as an integer.
@@ -65,14 +70,17 @@ class ClientSettings:
 
     @property
     def protocol(self) -> str:
-        """:raises KafkaConfigurationError: there is no such one"""
+        """The security protocol.
+
+        :raises KafkaConfigurationError: there is no such one
+        """
         protocol = self.properties.get("security.protocol", "PLAINTEXT").upper()
         if protocol not in PROTOCOLS:
             raise KafkaConfigurationError(f"security.protocol={protocol}: must be one of {', '.join(PROTOCOLS)}")
         return protocol
 
     def tls(self) -> ssl.SSLContext | None:
-        """None without TLS.
+        """Returns the TLS context, or None without TLS.
 
         :raises KafkaConfigurationError: a store cannot be used
         """
@@ -86,7 +94,7 @@ class ClientSettings:
         return context
 
     def tls_files(self) -> TlsFiles:
-        """The stores, with their passwords."""
+        """Returns the stores, with their passwords."""
         from ..transport.tls.certificates import TlsFiles
 
         return TlsFiles(
@@ -98,7 +106,7 @@ class ClientSettings:
         )
 
     def login(self) -> Login | None:
-        """None without SASL.
+        """Returns the mechanism, the user and the password, or None without SASL.
 
         :raises KafkaConfigurationError: the mechanism is not known, or user or password
         """
@@ -125,14 +133,14 @@ class ClientSettings:
 
     def for_aiokafka(self) -> dict[str, Any]:
         """Returns the arguments that aiokafka's producer and consumer share."""
-        found: dict[str, Any] = {
+        arguments: dict[str, Any] = {
             "bootstrap_servers": [str(server) for server in self.servers],
             "security_protocol": self.protocol,
             "ssl_context": self.tls(),
         }
         if (login := self.login()) is not None:
-            found.update(zip(("sasl_mechanism", "sasl_plain_username", "sasl_plain_password"), login, strict=True))
-        return found
+            arguments.update(zip(("sasl_mechanism", "sasl_plain_username", "sasl_plain_password"), login, strict=True))
+        return arguments
 
     def _store(self, location: str, *texts: str) -> list[Path | str]:
         if self.properties.get(location):
@@ -140,7 +148,10 @@ class ClientSettings:
         return [self.properties[name] for name in texts if self.properties.get(name)]
 
     def _login_modules(self) -> tuple[LoginModule, ...]:
-        """As in Java, the property comes before the file that the variable KAFKA_OPTS names."""
+        """Reads the JAAS configuration.
+
+        As in Java, the property comes before the file that the variable KAFKA_OPTS names.
+        """
         file = _JAAS_FILE.search(os.environ.get("KAFKA_OPTS", ""))
         try:
             if "sasl.jaas.config" in self.properties or file is None:

@@ -35,7 +35,10 @@ _RESPONSE_BYTES_MAX: Final = RECORD_BATCH_BYTES_MAX + (32 << 20)
 
 
 def check(result: Any, about: str = "") -> None:
-    """:raises KafkaError: this part of a response has an error"""
+    """Checks the error code in a part of a response.
+
+    :raises KafkaError: this part of a response has an error
+    """
     code = ErrorCode.of(result.error_code)
     if code is not ErrorCode.NONE:
         message = getattr(result, "error_message", None) or code.message
@@ -46,11 +49,14 @@ class Connection:
     """A connection that is ready for requests. `cluster` holds the broker's metadata, without topics."""
 
     def __init__(self, settings: ClientSettings, address: BrokerAddress, timeout_s: float = _RESPONSE_S) -> None:
-        """:raises OSError: no broker is there
+        """Connects, logs in, and asks for the brokers.
+
+        :raises OSError: no broker is there
         :raises KafkaError: the login fails
         """
         self._settings = settings
-        tls, login = settings.tls(), settings.bearer_login() or settings.login()
+        tls = settings.tls()
+        login = settings.bearer_login() or settings.login()
         self._socket = socket.create_connection(address, min(timeout_s, _CONNECT_S))
         try:
             self._socket.settimeout(timeout_s)
@@ -89,7 +95,7 @@ class Connection:
         return self.call(request, MetadataResponse)
 
     def to_broker(self, broker_id: int) -> Connection:
-        """A new connection, to the address that this broker advertises.
+        """Opens a new connection to the address that this broker advertises.
 
         :raises KafkaError, OSError: it is down
         """
@@ -124,12 +130,12 @@ def connect(settings: ClientSettings, *, brokers: int = 1, wait_ms: int | None =
     """
     wait_ms = settings.number("default.api.timeout.ms", _WAIT_MS) if wait_ms is None else wait_ms
     deadline = time.monotonic() + wait_ms / 1000
-    while isinstance(found := _first_ready(settings, brokers, deadline), Sequence):
+    while isinstance(outcome := _first_ready(settings, brokers, deadline), Sequence):
         if time.monotonic() + _PAUSE_S >= deadline:
-            raise NodeNotReadyError(f"not ready after {wait_ms / 1000:g} s: {'; '.join(found)}")
+            raise NodeNotReadyError(f"not ready after {wait_ms / 1000:g} s: {'; '.join(outcome)}")
         time.sleep(_PAUSE_S)
-    with found:
-        yield found
+    with outcome:
+        yield outcome
 
 
 def _first_ready(settings: ClientSettings, brokers: int, deadline: float) -> Connection | list[str]:

@@ -184,12 +184,12 @@ def _batches(log: bytes | memoryview) -> Iterable[tuple[int, RecordBatchHeader]]
         return
 
 
-def _first_difference(one: memoryview, other: memoryview) -> int:
-    for position, header in _batches(one):
+def _first_difference(log: memoryview, other: memoryview) -> int:
+    for position, header in _batches(log):
         end = position + header.size_bytes
-        if one[position:end] != other[position:end]:
+        if log[position:end] != other[position:end]:
             return header.base_offset
-    return end_offset(one)
+    return end_offset(log)
 
 
 def _number_as_sent(record: StoredRecord, sent: Sequence[SentRecord]) -> int | None:

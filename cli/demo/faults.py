@@ -226,8 +226,8 @@ def flip_bit(partition_folder: Path) -> RecordBatchHeader:
     """Flips a bit in the middle batch of the first segment, as a failing disk would. Returns that batch's header."""
     with min(partition_folder.glob("*.log")).open("r+b") as segment:
         data = segment.read()
-        found = list(batches(data))
-        start, header = found[len(found) // 2]
+        stored_batches = list(batches(data))
+        start, header = stored_batches[len(stored_batches) // 2]
         position = start + (HEADER_SIZE + header.size_bytes) // 2
         segment.seek(position)
         segment.write(bytes([data[position] ^ 1]))

@@ -88,7 +88,8 @@ class AckLedger:
         """Starts to measure how long writes wait."""
         now = time.monotonic()
         for partition in range(len(self._last_ack)):
-            self._last_ack[partition], self._longest_gap[partition] = now, 0.0
+            self._last_ack[partition] = now
+            self._longest_gap[partition] = 0.0
 
     def longest_waits(self) -> list[float]:
         """Returns the longest time without an acknowledgement since `begin_measuring`, for each partition, in

@@ -78,11 +78,11 @@ def verify(
     numbers: dict[int, list[int]] = {}
     for partition, high_watermark in enumerate(high_watermarks):
         stored = _read_back(cluster.bootstrap_servers, topic, partition, high_watermark)
-        found = check_partition(partition, body, ledger.acked_in(partition), stored)
-        numbers[partition] = found.numbers
-        verdict.records += len(found.numbers)
-        verdict.breaches += found.breaches
-        verdict.breaches += check_consumed(partition, found.numbers, seen[partition])
+        partition_check = check_partition(partition, body, ledger.acked_in(partition), stored)
+        numbers[partition] = partition_check.numbers
+        verdict.records += len(partition_check.numbers)
+        verdict.breaches += partition_check.breaches
+        verdict.breaches += check_consumed(partition, partition_check.numbers, seen[partition])
         replicas = {
             f"broker-{broker.node_id}": replica_log(cluster, broker.node_id, topic, partition)
             for broker in cluster.layout.brokers
@@ -90,7 +90,7 @@ def verify(
         verdict.breaches += check_replicas(partition, high_watermark, replicas)
         verdict.replicas += len(replicas)
         verdict.replica_bytes += sum(len(log) for log in replicas.values())
-        on_progress(f"compared {len(found.numbers):,} records of partition {partition} on all replicas")
+        on_progress(f"compared {len(partition_check.numbers):,} records of partition {partition} on all replicas")
     verdict.breaches += check_keys(body, numbers)
     return verdict
 

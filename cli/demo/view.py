@@ -66,7 +66,8 @@ class Rates:
         now = self._clock()
         seconds = max(now - self._last, 1e-9)
         rates = round((acked - self._counts[0]) / seconds), round((consumed - self._counts[1]) / seconds)
-        self._last, self._counts = now, (acked, consumed)
+        self._last = now
+        self._counts = (acked, consumed)
         return rates
 
 

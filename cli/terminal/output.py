@@ -130,7 +130,7 @@ def cluster_at(bootstrap_servers: str | None) -> str:
 
 
 def confirm(action: str, bootstrap_servers: str | None, *, yes: bool, details: Iterable[object] = ()) -> None:
-    """On a terminal, asks whether to do what cannot be undone, unless `yes`. Scripts are not asked.
+    """Asks on a terminal whether to do what cannot be undone, unless `yes` is true. Scripts are not asked.
 
     :param action: such as "Delete topic orders"
     :param details: lines to show before the question
@@ -143,7 +143,7 @@ def confirm(action: str, bootstrap_servers: str | None, *, yes: bool, details: I
 
 
 def is_interactive() -> bool:
-    """True if somebody can answer a question."""
+    """Returns True if somebody can answer a question."""
     return sys.stdin is not None and sys.stdin.isatty()
 
 
@@ -152,7 +152,8 @@ def say(text: str, stream: TextIO | None = None) -> None:
     command that a user may want to copy. A command is at the end, or in backticks. It gets the options with which
     the user has named the cluster.
     """
-    stream, text = stream or sys.stdout, with_cluster(text)
+    stream = stream or sys.stdout
+    text = with_cluster(text)
     if stream.isatty():
         width = shutil.get_terminal_size().columns
         lines = _COMMAND.sub(lambda command: command[0].replace(" ", _KEPT_SPACE), text).splitlines()
@@ -167,7 +168,7 @@ def _broken(line: str, width: int) -> str:
 
 @contextmanager
 def connected_admin(bootstrap_servers: str | None) -> Iterator[Admin]:
-    """An admin client.
+    """Yields a connected admin client, and closes it afterwards.
 
     :raises NodeNotReadyError: no broker answers; at once, not after a timeout
     """
@@ -206,11 +207,11 @@ def _connect(bootstrap_servers: str | None) -> tuple[Admin, str | None]:
 
         has_tls = admin_config({"bootstrap_servers": bootstrap_servers}).has_tls
         # The SDK has done this already at a Kafka port that it has recognized. With TLS, or at Apache Kafka, it cannot.
-        found = None if bootstrap_servers is None else grpc_servers(bootstrap_servers, has_tls=has_tls)
-        if found is None:
+        grpc_addresses = None if bootstrap_servers is None else grpc_servers(bootstrap_servers, has_tls=has_tls)
+        if grpc_addresses is None:
             raise NodeNotReadyError(_with_advice(str(error), bootstrap_servers)) from None
-    say(f"klamm: {bootstrap_servers} is for Kafka clients; using the gRPC port instead: {found}", sys.stderr)
-    return connect(found), found
+    say(f"klamm: {bootstrap_servers} is for Kafka clients; using the gRPC port instead: {grpc_addresses}", sys.stderr)
+    return connect(grpc_addresses), grpc_addresses
 
 
 def _with_advice(message: str, bootstrap_servers: str | None) -> str:
@@ -245,13 +246,13 @@ def parse_pairs(pairs: Sequence[str], option: str) -> list[tuple[str, str]]:
 
     :raises typer.BadParameter: one has another form
     """
-    found = []
+    parsed = []
     for pair in pairs:
         key, separator, value = pair.partition("=")
         if not separator or not key:
             raise typer.BadParameter(f"{pair!r} must have the form KEY=VALUE", param_hint=option)
-        found.append((key, value))
-    return found
+        parsed.append((key, value))
+    return parsed
 
 
 def print_json(content: Any) -> None:
@@ -271,7 +272,10 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, tit
 
 @contextmanager
 def progress_bar(text: str) -> Iterator[Callable[[float, str], None]]:
-    """A bar on standard error, if that is a terminal. It takes a share from 0 to 1, and a text."""
+    """Shows a bar on standard error if that is a terminal, and yields the function that updates it.
+
+    It takes a share from 0 to 1, and a text.
+    """
     if not sys.stderr.isatty():
         yield lambda *_: None
         return

@@ -22,7 +22,7 @@ _chosen: Final[list[tuple[str, CountWords]]] = []
 
 @contextmanager
 def naming_cluster(options: Sequence[str], count_words: CountWords) -> Iterator[None]:
-    """Within this block, `with_cluster` adds these options."""
+    """Makes `with_cluster` add these options within the block."""
     _chosen.append((shlex.join(options), count_words))
     try:
         yield
@@ -36,9 +36,9 @@ def with_cluster(text: str) -> str:
         return text
     options, count_words = _chosen[-1]
 
-    def completed(found: re.Match[str]) -> str:
-        words = found[1].split()
-        count = 0 if _NAMES_CLUSTER.search(found[2].partition("klamm ")[0]) else count_words(words)
-        return " ".join(["klamm", *words[:count], options, *words[count:]]) if count else found[0]
+    def completed(match: re.Match[str]) -> str:
+        words = match[1].split()
+        count = 0 if _NAMES_CLUSTER.search(match[2].partition("klamm ")[0]) else count_words(words)
+        return " ".join(["klamm", *words[:count], options, *words[count:]]) if count else match[0]
 
     return _COMMAND.sub(completed, text)

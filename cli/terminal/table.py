@@ -39,12 +39,12 @@ def lay_out_table(columns: Sequence[str], rows: Sequence[Sequence[object]], widt
     lines = _columns_by_line(widths, width_max)
 
     def line_up(cells: Sequence[str]) -> list[str]:
-        found = []
+        rendered = []
         for line in lines:
             shown = [_padded(cells[at], widths[at], to_right=bool(rows) and is_number[at]) for at in line]
-            indent = _INDENT * (line[0] > 0)
-            found += _wrapped(indent + _GAP.join(shown).rstrip(), indent, width_max)
-        return found
+            indent = _INDENT if line[0] > 0 else ""
+            rendered += _wrapped(indent + _GAP.join(shown).rstrip(), indent, width_max)
+        return rendered
 
     header = line_up(columns)
     body = [line for cells in texts for line in line_up(cells)]
@@ -76,7 +76,7 @@ def _text(cell: object) -> str:
     text = "-" if cell is None else str(cell)
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode("ascii") for each in text)
+    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode("ascii") for char in text)
 
 
 def _width(text: str) -> int:

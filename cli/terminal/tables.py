@@ -53,7 +53,7 @@ def _print(columns: Sequence[str], rows: Sequence[Sequence[object]], title: str)
 
 def _print_registries(status: ClusterStatus) -> None:
     if status.registries:
-        rows = [(each.node, each.pid, each.address, each.state) for each in status.registries]
+        rows = [(registry.node, registry.pid, registry.address, registry.state) for registry in status.registries]
         print_table(("instance", "pid", "URL", "state"), rows, title="schema registry")
 
 
@@ -85,4 +85,5 @@ def _topic_row(topic: TopicStatus) -> tuple[object, ...]:
 def _numbers(partitions: Sequence[int]) -> str:
     shown = ", ".join(str(partition) for partition in partitions[:10])
     more = ", ..." if len(partitions) > 10 else ""
-    return f"{len(partitions)} (partition{'s' * (len(partitions) > 1)} {shown}{more})" if partitions else "0"
+    noun = "partitions" if len(partitions) > 1 else "partition"
+    return f"{len(partitions)} ({noun} {shown}{more})" if partitions else "0"

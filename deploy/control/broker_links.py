@@ -41,7 +41,10 @@ class BrokerLinks:
         on_lost: Callable[[BrokerLink], None],
         is_urgent: Callable[[], bool],
     ) -> None:
-        """`is_urgent` says whether messages must be read at once, although no call waits."""
+        """Prepares the links, without listening yet.
+
+        `is_urgent` says whether messages must be read at once, although no call waits.
+        """
         self._path = path
         mutex = threading.RLock()
         self.lock = threading.Condition(mutex)
@@ -212,14 +215,17 @@ class BrokerLink:
 
     def call(self, command: str, arguments: dict[str, Any]) -> Reply:
         """Sends a command, and does not wait."""
-        number, reply = next(self._numbers), Reply()
+        number = next(self._numbers)
+        reply = Reply()
         self.send("call", number, command, arguments)
         self._replies[number] = reply
         return reply
 
     def take_reply(self, number: int, result: Any, error: str | None) -> None:
         reply = self._replies.pop(number)
-        reply.has_result, reply.result, reply.error = error is None, result, error
+        reply.has_result = error is None
+        reply.result = result
+        reply.error = error
         reply.is_over.set()
 
     def hang_up(self) -> None:

@@ -67,7 +67,10 @@ class FaultTable:
         """The faults added since the last `clear`, oldest first."""
 
     def __getitem__(self, fault_id: int) -> CountedFault:
-        """:raises ValueError: there is none with this id"""
+        """Returns the fault with this id.
+
+        :raises ValueError: there is none with this id
+        """
         if fault_id not in self._faults:
             raise ValueError(f"there is no fault {fault_id}")
         return self._faults[fault_id]
@@ -83,8 +86,8 @@ class FaultTable:
         self[fault_id].held.clear()
 
     def clear(self) -> None:
-        for each in self.listed:
-            self.remove(each.id)
+        for fault in self.listed:
+            self.remove(fault.id)
         self.listed = []
 
     def decide(self, fault_ids: Sequence[int], request: SeenRequest, *, after_work: bool) -> list[CountedFault]:
@@ -96,8 +99,9 @@ class FaultTable:
         """
         chosen: list[CountedFault] = []
         other: list[CountedFault] = []
-        for fault in (self._faults[each] for each in fault_ids):
-            selector, action = fault.rule.selector, fault.rule.action
+        for fault in (self._faults[fault_id] for fault_id in fault_ids):
+            selector = fault.rule.selector
+            action = fault.rule.action
             if fault.is_armed and not (after_work and selector.nth > 1):
                 fault.matched += 1
             if not fault.is_armed or fault.matched < selector.nth:
@@ -113,11 +117,15 @@ class FaultTable:
 
 
 def _was_not_done(rule: FaultRule, request: SeenRequest) -> bool:
-    """True if the fault needs work that was done, and the broker did none.
+    """Returns True if the fault needs work that was done, and the broker did none.
 
     Without this check, a test of a lost response would pass by luck whenever the first request meets a topic that is
     still being created.
     """
     if rule.selector.times is None or request.api not in _WRITES or request.error not in _NOT_DONE:
         return False
-    return all(each.error for each in request.partitions if rule.selector.selects(each.topic, each.partition))
+    return all(
+        partition.error
+        for partition in request.partitions
+        if rule.selector.selects(partition.topic, partition.partition)
+    )

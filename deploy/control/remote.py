@@ -31,7 +31,10 @@ class RemoteControl(ControlServer):
     """
 
     def __init__(self, layout: ClusterLayout, folder_option: str = "") -> None:
-        """`folder_option` completes the commands that errors suggest."""
+        """Creates a client for the cluster's control process.
+
+        `folder_option` completes the commands that errors suggest.
+        """
         self.path = command_socket(layout)
         self._folder_option = folder_option
 
@@ -42,7 +45,10 @@ class RemoteControl(ControlServer):
         """Does nothing: each call has a connection of its own."""
 
     def subscribe(self, on_request: Callable[[SeenRequest], None]) -> Callable[[], None]:
-        """:raises ClusterStateError: always"""
+        """Refuses, because a server in another process cannot call back.
+
+        :raises ClusterStateError: always
+        """
         raise ClusterStateError("the control server is in another process, which cannot call back; use follow()")
 
     def call(
@@ -59,12 +65,12 @@ class RemoteControl(ControlServer):
     # --- faults that need somebody to act, such as to kill a broker. Without a kit, the control process does ------
 
     def add_interruption(self, rule: FaultRule) -> int:
-        """Like `add`, for a fault whose action the control process carries out."""
+        """Adds a fault whose action the control process carries out, and returns its id."""
         fault_id: int = self._ask("add_interruption", rule)
         return fault_id
 
     def wait_for_interruption(self, fault_id: int, hits: int, timeout_s: float) -> SeenRequest:
-        """Like `Fault.wait`, until the action is over.
+        """Waits like `Fault.wait`, and then until the action is over.
 
         :raises ClusterStateError: it could not be carried out
         """

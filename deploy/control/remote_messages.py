@@ -42,7 +42,7 @@ def _plain(value: Any) -> dict[str, Any]:
     """Converts a value for JSON. Fields with their default value are left out, because most fields of a request have
     it.
     """
-    given = ((each.name, getattr(value, each.name), each.default) for each in fields(value))
+    given = ((field.name, getattr(value, field.name), field.default) for field in fields(value))
     return {_KIND: type(value).__name__} | {name: held for name, held, default in given if held != default}
 
 

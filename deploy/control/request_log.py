@@ -46,8 +46,12 @@ class RequestLog:
 
     def cut_short(self, id_prefix: str) -> list[SeenRequest]:
         """Returns final reports for the pending requests of a broker that has ended, and so will never answer them."""
-        self._forgotten = {each for each in self._forgotten if not each.startswith(id_prefix)}
-        return [replace(each, outcome="unanswered") for key, each in self._pending.items() if key.startswith(id_prefix)]
+        self._forgotten = {request_id for request_id in self._forgotten if not request_id.startswith(id_prefix)}
+        return [
+            replace(request, outcome="unanswered")
+            for key, request in self._pending.items()
+            if key.startswith(id_prefix)
+        ]
 
     def all(self) -> list[SeenRequest]:
         """Returns all requests in the order in which they began."""
@@ -60,5 +64,5 @@ class RequestLog:
     def forget(self) -> None:
         """Forgets all requests, also those that have yet to end."""
         self._forgotten.update(self._pending)
-        for each in (self._pending, self._ended, self._routine, self._followed):
-            each.clear()
+        for requests in (self._pending, self._ended, self._routine, self._followed):
+            requests.clear()

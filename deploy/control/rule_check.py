@@ -31,7 +31,10 @@ _NEVER_NAMED_BY: Final = {
 
 
 def check_rule(rule: FaultRule) -> None:
-    """:raises ValueError: the fault could never fire, or Kafka never does what it asks for"""
+    """Checks a fault before it is added.
+
+    :raises ValueError: the fault could never fire, or Kafka never does what it asks for
+    """
     if rule.selector.api == BUCKET and rule.action.kind in BUCKET_FAULTS:
         check_selector(replace(rule.selector, api=None))
         _check_seconds(rule.action)
@@ -50,7 +53,10 @@ def check_rule(rule: FaultRule) -> None:
 
 
 def check_filters(names: Iterable[str]) -> None:
-    """:raises TypeError: requests cannot be selected by one of these"""
+    """Checks the names of the filters.
+
+    :raises TypeError: requests cannot be selected by one of these
+    """
     known = tuple(RequestFilter.__annotations__)
     for name in names:
         if name not in known:
@@ -59,8 +65,12 @@ def check_filters(names: Iterable[str]) -> None:
 
 
 def check_selector(selector: Selector) -> None:
-    """:raises ValueError: no request could match it"""
-    api, known = selector.api, [*sorted(API_ERRORS), *REGISTRY_APIS]
+    """Checks that a request could match the selector.
+
+    :raises ValueError: no request could match it
+    """
+    api = selector.api
+    known = [*sorted(API_ERRORS), *REGISTRY_APIS]
     if api is not None and api not in known:
         hint = _suggestion(str(api), known) or f"the APIs are {', '.join(known)}"
         raise ValueError(f"there is no API {api!r}; {hint}")
@@ -81,8 +91,11 @@ def check_selector(selector: Selector) -> None:
 
 
 def check_broker(broker: int | None, layout: ClusterLayout) -> None:
-    """:raises ValueError: the cluster has no such broker"""
-    ids = [each.node_id for each in layout.brokers]
+    """Checks that the broker exists, if one is named.
+
+    :raises ValueError: the cluster has no such broker
+    """
+    ids = [node.node_id for node in layout.brokers]
     if broker is not None and broker not in ids:
         raise ValueError(f"there is no broker {broker!r}; the brokers are {', '.join(map(str, ids))}")
 

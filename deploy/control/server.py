@@ -78,12 +78,15 @@ class ControlServer:
         self._set_faults()
 
     def faults(self) -> list[FaultStatus]:
-        """The faults that were added since the last `clear`, also removed ones, oldest first."""
+        """Returns the faults that were added since the last `clear`, also removed ones, oldest first."""
         with self._lock:
-            return [each.status() for each in self._faults.listed]
+            return [fault.status() for fault in self._faults.listed]
 
     def status(self, fault_id: int) -> FaultStatus:
-        """:raises ValueError: there is no such fault"""
+        """Returns the status of a fault.
+
+        :raises ValueError: there is no such fault
+        """
         with self._lock:
             return self._faults[fault_id].status()
 
@@ -117,13 +120,13 @@ class ControlServer:
         self._links.wait(SET_FAULTS, replies, CALL_SECONDS_MAX)
 
     def _send_faults(self, link: BrokerLink) -> Reply:
-        faults = [(each.id, each.rule, each.is_armed) for each in self._faults.listed if not each.is_removed]
+        faults = [(fault.id, fault.rule, fault.is_armed) for fault in self._faults.listed if not fault.is_removed]
         return link.call(SET_FAULTS, {"faults": faults})
 
     # --- the requests seen -----------------------------------------------------------------------------------
 
     def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
-        """The matching requests that brokers have read until now, in the order in which they began.
+        """Returns the matching requests that brokers have read until now, in the order in which they began.
 
         :raises ValueError: no request could match
         """
@@ -133,7 +136,7 @@ class ControlServer:
         self.call(FLUSH)
         with self._lock:
             requests = self._log.all()
-        return [each for each in requests if selector.matches(each)]
+        return [request for request in requests if selector.matches(request)]
 
     def forget_requests(self) -> None:
         """Forgets all requests that brokers have read until now."""
@@ -143,12 +146,14 @@ class ControlServer:
             self._findings.clear()
 
     def findings(self) -> list[list[Any]]:
-        """The mistakes of clients that brokers had found at the last call of `requests`, and that are not forgotten."""
+        """Returns the mistakes of clients that brokers had found at the last call of `requests`, and that are not
+        forgotten.
+        """
         with self._lock:
             return list(self._findings.values())
 
     def ended_count(self) -> int:
-        """How many requests have ever ended: the value of `after` that makes `follow` begin now."""
+        """Returns how many requests have ever ended: the value of `after` that makes `follow` begin now."""
         with self._lock:
             return self._log.count
 
@@ -167,7 +172,7 @@ class ControlServer:
 
         def unsubscribe() -> None:
             with self._lock:
-                self._subscribers = [each for each in self._subscribers if each is not on_request]
+                self._subscribers = [subscriber for subscriber in self._subscribers if subscriber is not on_request]
 
         with self._lock:
             self._subscribers = [*self._subscribers, on_request]
@@ -190,8 +195,8 @@ class ControlServer:
         :raises WaitTimeoutError: a broker has not answered
         """
         with self._lock:
-            links = [each for each in self._links.connected() if broker in (None, each.broker_id)]
-            links = [each for each in links if each.broker_id != REGISTRY_ID or command == FLUSH]  # it has no others
+            links = [link for link in self._links.connected() if broker in (None, link.broker_id)]
+            links = [link for link in links if link.broker_id != REGISTRY_ID or command == FLUSH]  # it has no others
             replies = {link: link.call(command, arguments or {}) for link in links if not link.is_paused}
         results = self._links.wait(command, replies, timeout_s)
         if broker is not None and not results:
@@ -201,7 +206,7 @@ class ControlServer:
     # --- messages of the brokers -----------------------------------------------------------------------------
 
     def _is_urgent(self) -> bool:
-        return any(not each.is_removed for each in self._faults.listed)
+        return any(not fault.is_removed for fault in self._faults.listed)
 
     def _receive(self, link: BrokerLink, message: list[Any]) -> None:
         match message:
@@ -216,14 +221,15 @@ class ControlServer:
             case ["done", number, result, error]:
                 link.take_reply(number, result, error)
             case ["hello", broker_id, pid]:
-                link.broker_id, link.pid = broker_id, pid
+                link.broker_id = broker_id
+                link.pid = pid
                 self._send_faults(link)
 
     def _answer(self, link: BrokerLink, number: int, hits: list[CountedFault]) -> None:
-        link.send("hits", number, [each.id for each in hits])
-        if not all(each.is_armed for each in hits):
-            for each in self._links.connected():
-                self._send_faults(each)  # so that the brokers stop asking about this fault
+        link.send("hits", number, [fault.id for fault in hits])
+        if not all(fault.is_armed for fault in hits):
+            for other_link in self._links.connected():
+                self._send_faults(other_link)  # so that the brokers stop asking about this fault
 
     def _reach(self, fault_id: int, request: SeenRequest) -> None:
         fault = self._faults[fault_id]
@@ -249,4 +255,4 @@ class ControlServer:
         for request in self._log.cut_short(prefix):
             self._record(request)
         for fault in self._faults.listed:
-            fault.held = {key: each for key, each in fault.held.items() if not key.startswith(prefix)}
+            fault.held = {key: request for key, request in fault.held.items() if not key.startswith(prefix)}

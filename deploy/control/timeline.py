@@ -31,11 +31,14 @@ _OUTCOMES: Final = {
 
 
 def timeline(requests: Sequence[SeenRequest], last: int) -> str:
-    """A table of the `last` things that happened. Equal requests in a row share a line. Those that only keep a client
-    connected are left out, unless they failed or were hit.
+    """Returns a table of the `last` things that happened.
+
+    Equal requests in a row share a line. Those that only keep a client connected are left out, unless they failed or
+    were hit.
     """
-    runs = [list(run) for _, run in groupby((each for each in requests if not is_background(each)), _kind)]
-    earlier, recent = runs[: max(0, len(runs) - last)], runs[max(0, len(runs) - last) :]
+    runs = [list(run) for _, run in groupby((request for request in requests if not is_background(request)), _kind)]
+    earlier = runs[: max(0, len(runs) - last)]
+    recent = runs[max(0, len(runs) - last) :]
     hit = [run for run in earlier if run[0].fault][:EARLIER_FAULTS_MAX]
     rows = [_row(run, requests[0].began) for run in (*hit, *recent)]
     lines = _table([("seconds", "broker", "client", "request"), *rows]) if rows else []
@@ -65,20 +68,26 @@ def why_not_hit(status: FaultStatus, requests: Sequence[SeenRequest]) -> str:
         return "no broker has made such a call to the bucket; topic.move_to_bucket() puts records there"
     if any(map(selector.matches, requests)):
         return "the matching requests came before the fault was added, or their responses cannot have this error"
-    similar = [each for each in requests if selector.api in (None, each.api)]
-    if not similar and selector.api == "OffsetCommit" and any(each.api == "TxnOffsetCommit" for each in requests):
+    similar = [request for request in requests if selector.api in (None, request.api)]
+    if not similar and selector.api == "OffsetCommit" and any(request.api == "TxnOffsetCommit" for request in requests):
         return "no OffsetCommit request came; a transaction commits its offsets with TxnOffsetCommit, so aim at that"
-    if not similar and selector.api == "ShareAcknowledge" and any(_outcomes(each.partitions) for each in requests):
+    if (
+        not similar
+        and selector.api == "ShareAcknowledge"
+        and any(_outcomes(request.partitions) for request in requests)
+    ):
         return "no ShareAcknowledge request came; the client sends its acknowledgements with ShareFetch, so aim at that"
     if not similar:
-        return f"no {selector.api or 'single'} request came" + _listed("; there were ", [each.api for each in requests])
+        return f"no {selector.api or 'single'} request came" + _listed(
+            "; there were ", [request.api for request in requests]
+        )
     for name in RequestFilter.__annotations__:
         wanted = getattr(selector, name)
         if wanted is not None and not any(map(replace(Selector(), **{name: wanted}).matches, similar)):
-            parts = [part for each in similar for part in each.partitions]
+            parts = [part for request in similar for part in request.partitions]
             holders = parts if name in ("topic", "partition") else similar
-            found = [repr(value) for each in holders if (value := getattr(each, name)) is not None]
-            return f"no {selector.api or 'single'} request had {name}={wanted!r}" + _listed("; they had ", found)
+            seen_values = [repr(value) for holder in holders if (value := getattr(holder, name)) is not None]
+            return f"no {selector.api or 'single'} request had {name}={wanted!r}" + _listed("; they had ", seen_values)
     return "no request matched all parts of the selector at once"
 
 
@@ -88,7 +97,7 @@ def _listed(before: str, names: Sequence[str]) -> str:
 
 
 def is_background(request: SeenRequest) -> bool:
-    """True if the request only keeps a client connected."""
+    """Returns True if the request only keeps a client connected."""
     if request.fault:
         return False
     if request.error:
@@ -97,7 +106,7 @@ def is_background(request: SeenRequest) -> bool:
 
 
 def _kind(request: SeenRequest) -> object:
-    partitions = [(each.topic, each.partition, each.error, _outcomes([each])) for each in _notable(request)]
+    partitions = [(part.topic, part.partition, part.error, _outcomes([part])) for part in _notable(request)]
     about = request.group, request.member_id, request.transactional_id, request.committed, request.membership
     sent = request.client, request.broker, request.api, request.subject
     return sent, partitions, about, request.error, request.fault, request.outcome
@@ -110,7 +119,7 @@ def _notable(request: SeenRequest) -> Sequence[SeenPartition]:
     if request.api not in _FETCHES:
         return request.partitions
     return [
-        each for each in request.partitions if each.records or each.error or each.acknowledged
+        part for part in request.partitions if part.records or part.error or part.acknowledged
     ] or request.partitions
 
 
@@ -120,7 +129,7 @@ def _row(run: Sequence[SeenRequest], start: float) -> tuple[str, ...]:
     if len(run) > 1:
         words.append(f"({len(run)} requests)")
     results = [last.error, None if last.acks == 0 and last.outcome == "unanswered" else _OUTCOMES.get(last.outcome)]
-    seconds = max((each.answered or 0) - each.began for each in run)
+    seconds = max((request.answered or 0) - request.began for request in run)
     if seconds >= _NOTABLE_SECONDS and (last.api not in _FETCHES or last.fault):  # a fetch waits for records
         results.append(f"took {seconds:.1f} s")
     if any(results):
@@ -151,12 +160,12 @@ def _subjects(run: Sequence[SeenRequest]) -> list[str]:
 
 
 def _partition(api: str, same: Sequence[SeenPartition]) -> str:
-    """One partition in the requests of a line."""
+    """Describes one partition in the requests of a line."""
     first, last = same[0], same[-1]
     name = last.topic if last.partition is None else f"{last.topic}-{last.partition}"
-    records = sum(each.records for each in same)
+    records = sum(part.records for part in same)
     for outcome in _outcomes(same):
-        count = sum(end - start + 1 for each in same for start, end, kind in each.acknowledged if kind == outcome)
+        count = sum(end - start + 1 for part in same for start, end, kind in part.acknowledged if kind == outcome)
         name += f" {outcome} {count}"
     if api in _CARRY_RECORDS and records:
         return f"{name} {_count(records, 'record')}" + ("" if first.offset is None else f" at {first.offset}")
@@ -164,7 +173,7 @@ def _partition(api: str, same: Sequence[SeenPartition]) -> str:
 
 
 def _outcomes(partitions: Sequence[SeenPartition]) -> list[str]:
-    return sorted({outcome for each in partitions for *_, outcome in each.acknowledged})
+    return sorted({outcome for partition in partitions for *_, outcome in partition.acknowledged})
 
 
 def _count(number: int, noun: str) -> str:

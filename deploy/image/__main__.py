@@ -76,7 +76,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     given = list(sys.argv[1:] if arguments is None else arguments)
     command = given.pop(0) if given and "=" not in given[0] else ""
-    environment = os.environ | dict(_variable(each) for each in given if not command)
+    environment = os.environ | dict(_variable(argument) for argument in given if not command)
     has_registry = _is_true(environment, "KLAMM_REGISTRY") and command in ("", "start")
     if not command and not has_registry and is_for_registry_alone(environment):
         from .registry import run_registry  # most containers never need it
@@ -137,7 +137,10 @@ def _read(path: Path) -> str:
 
 
 def _settings(environment: Mapping[str, str], named: str) -> NodeSettings:
-    """`named` is the text of the file that the command names, if any."""
+    """Reads the node's settings from the container's variables and files.
+
+    `named` is the text of the file that the command names, if any.
+    """
     noted = run_folder.read(run_folder.FIRST_CONTROLLERS)
     return node_settings(
         {"KAFKA_INITIAL_CONTROLLERS": noted, **environment},
@@ -177,7 +180,7 @@ def _run(
         return await broker.run(config, log_dir_lost=log_dir_lost, on_ready=partial(on_ready, config))
 
     def loader(load: Callable[[Path, ConfigErrors], Config]) -> Callable[[Path], Config]:
-        return lambda path: load(path, _found_so_far(settings))
+        return lambda path: load(path, _errors_so_far(settings))
 
     try:
         if settings.roles == {"broker"}:
@@ -190,7 +193,7 @@ def _run(
         return NEEDS_A_HUMAN
 
 
-def _found_so_far(settings: NodeSettings) -> ConfigErrors:
+def _errors_so_far(settings: NodeSettings) -> ConfigErrors:
     """Passes on the problems found so far. The node adds those in the file, so that one message lists them all."""
     errors = ConfigErrors()
     for refusal in settings.refusals:
@@ -207,11 +210,11 @@ def _first_users(
     takes precedence.
     """
     users = [
-        ScramCredential.of_password(each.name, each.mechanism, each.password, new_salt())
-        for each in (*settings.first_users, *run_folder.noted_users())
+        ScramCredential.of_password(user.name, user.mechanism, user.password, new_salt())
+        for user in (*settings.first_users, *run_folder.noted_users())
     ]
     users += parse_users(parser, environment.get("KLAMM_ADD_SCRAM", "").split())
-    return list({(each.user, each.mechanism): each for each in users}.values())
+    return list({(credential.user, credential.mechanism): credential for credential in users}.values())
 
 
 def _is_true(environment: Mapping[str, str], name: str) -> bool:
@@ -241,7 +244,9 @@ def _on_ready(settings: NodeSettings, registry: RegistryBesideNode | None, confi
 
 def _log_ready(config: BrokerConfig) -> None:
     """Logs the addresses that are advertised to clients. Wrong ones are the most common mistake with containers."""
-    listeners = [] if config.kafka is None else [(each.listen, each.advertised) for each in config.kafka.listeners]
+    listeners = (
+        [] if config.kafka is None else [(listener.listen, listener.advertised) for listener in config.kafka.listeners]
+    )
     for listen, advertised in (*listeners, (config.listen, config.advertised)):
         report_to_starter(f"Clients that connect to port {listen.port} are told to use {advertised or listen}")
     _tell_lines(config.node_id)
@@ -259,8 +264,9 @@ def read_arguments(arguments: Sequence[str]) -> tuple[str, dict[str, str]]:
     """
     if not arguments:
         raise KafkaConfigurationError(_USAGE)
-    path, variables = Path(arguments[0]), {}
-    for argument in filter(None, (each.removeprefix("--override").removeprefix("=") for each in arguments[1:])):
+    path = Path(arguments[0])
+    variables = {}
+    for argument in filter(None, (argument.removeprefix("--override").removeprefix("=") for argument in arguments[1:])):
         name, equals, value = argument.partition("=")
         if not equals:
             raise KafkaConfigurationError(_USAGE)

@@ -83,7 +83,7 @@ def _fill_volumes(given: argparse.Namespace) -> None:
         _write(path, _new_authority(given))
     authority = CertificateAuthority(path.read_bytes(), time.time())
     for node_id in dict(given.hosts):
-        hosts = [host for each, host in given.hosts if each == node_id]
+        hosts = [host for owner_id, host in given.hosts if owner_id == node_id]
         _fill(given.folder / str(node_id), authority, node_id, hosts, given, given.owner)
 
 
@@ -94,7 +94,7 @@ def _fill_pod(given: argparse.Namespace) -> None:
     secret = KubernetesSecret(given.secret, os.environ, given.account)
     authority = CertificateAuthority(secret.set_default(AUTHORITY_KEY, lambda: _new_authority(given)), time.time())
     name = f"{given.pod}.{given.service}"
-    hosts = [name, f"{name}.{secret.namespace}.svc", *(host for each, host in given.also if each == int(ordinal))]
+    hosts = [name, f"{name}.{secret.namespace}.svc", *(host for pod, host in given.also if pod == int(ordinal))]
     _fill(given.folder, authority, int(ordinal), hosts, given)
 
 
@@ -137,7 +137,9 @@ class KubernetesSecret:
     """
 
     def __init__(self, name: str, environment: Mapping[str, str], account: Path) -> None:
-        """`account` is the folder with the files token, ca.crt and namespace.
+        """Creates a client for the Secret with this name.
+
+        `account` is the folder with the files token, ca.crt and namespace.
 
         :raises KafkaConfigurationError: this is no pod
         """
@@ -177,8 +179,8 @@ class KubernetesSecret:
                 raise OSError(f"the API server of Kubernetes at {self._address[0]} does not answer: {error}") from None
         if response.status not in (HTTPStatus.OK, HTTPStatus.CONFLICT):
             raise OSError(f"Kubernetes answers {method} {path} with {response.status}: {body.strip()}")
-        found: dict[str, Any] = json.loads(body)
-        return found
+        document: dict[str, Any] = json.loads(body)
+        return document
 
 
 if __name__ == "__main__":

@@ -104,32 +104,35 @@ def node_settings(
     :raises KafkaConfigurationError: the mounted file or a variable cannot be read
     """
     of_file = ConfigErrors()
-    found = parse_properties(mounted, of_file)
+    settings = parse_properties(mounted, of_file)
     remarks = list(of_file.take_remarks())
-    found |= named_settings(with_apaches_names(without_security_variables(environment)), remarks)
-    unknown_image = unknown_image_refusals(found, environment)
-    translate_old_settings(found, environment, read_secret)
-    first_topics = take_first_topics(found, environment)
-    first_users = translate_security(found, environment, Files(read_secret, exists), remarks)
-    if not {"log.dir", "log.dirs"} & found.keys():
-        found["log.dirs"] = _folder_with_data(data_folder, exists, remarks)
+    settings |= named_settings(with_apaches_names(without_security_variables(environment)), remarks)
+    unknown_image = unknown_image_refusals(settings, environment)
+    translate_old_settings(settings, environment, read_secret)
+    first_topics = take_first_topics(settings, environment)
+    first_users = translate_security(settings, environment, Files(read_secret, exists), remarks)
+    if not {"log.dir", "log.dirs"} & settings.keys():
+        settings["log.dirs"] = _folder_with_data(data_folder, exists, remarks)
     hostname = environment.get("HOSTNAME", "")
-    of_zookeeper = replace_zookeeper(found, hostname, remarks, lambda row: find_voters(row, metadata_folder(found)))
+    of_zookeeper = replace_zookeeper(
+        settings, hostname, remarks, lambda row: find_voters(row, metadata_folder(settings))
+    )
     refusals = (*command_refusals(environment, exists), *unknown_image, *of_zookeeper)
-    has_voters, has_socket_dir = VOTERS.name in found, SOCKET_DIR.name in found
-    roles = _complete(found, environment, hostname, run_folder)
-    if has_voters and not has_socket_dir and SOCKET_DIR.name in found:
+    has_voters = VOTERS.name in settings
+    has_socket_dir = SOCKET_DIR.name in settings
+    roles = _complete(settings, environment, hostname, run_folder)
+    if has_voters and not has_socket_dir and SOCKET_DIR.name in settings:
         remarks.append(
             "no other node can join, because the only voter has a loopback address; to add nodes, name this one's host "
             "in KAFKA_CONTROLLER_QUORUM_VOTERS"
         )
-    text = properties_text(dict(sorted(found.items())))
+    text = properties_text(dict(sorted(settings.items())))
     log_level = log_level_of(_LOG_LEVEL, environment.get(_LOG_LEVEL, ""), remarks)
     return NodeSettings(text, roles, tuple(remarks), refusals, first_users, first_topics, log_level)
 
 
 def _folder_with_data(on_volume: str, exists: Callable[[str], bool], remarks: list[str]) -> str:
-    """A node that has data in the default folder stays there, whatever was mounted since."""
+    """Chooses the data folder. A node that has data in the default folder stays there, whatever was mounted since."""
 
     def has_data(folder: str) -> bool:
         return exists(f"{folder}/{META_PROPERTIES}")
@@ -146,31 +149,38 @@ def _folder_with_data(on_volume: str, exists: Callable[[str], bool], remarks: li
 
 
 def log_level_of(variable: str, value: str, remarks: list[str]) -> str:
-    """The level of Python's logging for that of log4j."""
+    """Returns the level of Python's logging for that of log4j."""
     level = value.strip("\"' ").upper() or "INFO"
     if level not in _LEVELS:
         remarks.append(f"{variable}={level} has no effect; use DEBUG, INFO, WARN or ERROR")
     return _LEVELS.get(level, "INFO")
 
 
-def _complete(found: dict[str, str], environment: Mapping[str, str], hostname: str, run_folder: str) -> frozenset[str]:
+def _complete(
+    settings: dict[str, str], environment: Mapping[str, str], hostname: str, run_folder: str
+) -> frozenset[str]:
     """Adds what a container needs. Returns the roles of the node."""
-    if found.get("broker.id", "-1") == "-1":  # with ZooKeeper, this value meant an automatic id
-        found.pop("broker.id", None)
-        found.setdefault("node.id", _node_id(found, hostname))
-    roles = frozenset(role.strip() for role in found.setdefault("process.roles", _default_roles(found)).split(","))
+    if settings.get("broker.id", "-1") == "-1":  # with ZooKeeper, this value meant an automatic id
+        settings.pop("broker.id", None)
+        settings.setdefault("node.id", _node_id(settings, hostname))
+    roles = frozenset(
+        role.strip() for role in settings.setdefault("process.roles", _default_roles(settings)).split(",")
+    )
     if "controller" in roles:
-        _name_quorum(found, environment)
+        _name_quorum(settings, environment)
     if "broker" in roles:
-        _complete_listeners(found, roles, hostname)
-        if _is_alone(found, roles):
-            found.setdefault(SOCKET_DIR.name, run_folder)
-    found.setdefault("http.listener", f"{_ANYWHERE}:{HTTP_PORT}")
+        _complete_listeners(settings, roles, hostname)
+        if _is_alone(settings, roles):
+            settings.setdefault(SOCKET_DIR.name, run_folder)
+    settings.setdefault("http.listener", f"{_ANYWHERE}:{HTTP_PORT}")
     return roles
 
 
 def named_settings(environment: Mapping[str, str], remarks: list[str]) -> dict[str, str]:
-    """The settings among the variables, by their names in a configuration file. An empty variable sets nothing."""
+    """Returns the settings among the variables, by their names in a configuration file.
+
+    An empty variable sets nothing.
+    """
     given = {name: value for name, value in environment.items() if value.strip() or name.endswith(_MEANT_EMPTY)}
     given = {name: value for name, value in given.items() if name.startswith(_PREFIX)}
     ours = {name: value for name, value in given.items() if name != _LOG_LEVEL and not _is_of_service(name, value)}
@@ -186,7 +196,10 @@ def _is_of_service(name: str, value: str) -> bool:
 
 
 def setting_name(variable: str) -> str:
-    """`LOG_DIRS` is log.dirs. As in both images, three underscores are a hyphen, and two an underscore."""
+    """Returns the setting that a variable names, such as log.dirs for `LOG_DIRS`.
+
+    As in both images, three underscores are a hyphen, and two an underscore.
+    """
     name = variable.lower().replace("_", ".")
     return name.replace("...", "-").replace("..", "_")
 
@@ -201,45 +214,47 @@ def unescaped(variable: str, text: str) -> str:
         raise KafkaConfigurationError(f"{variable}: write a backslash as two") from None
 
 
-def _name_quorum(found: dict[str, str], environment: Mapping[str, str]) -> None:
-    named = (found.pop("cluster.id", "") or environment.get("CLUSTER_ID", "")).strip().strip("\"'")
+def _name_quorum(settings: dict[str, str], environment: Mapping[str, str]) -> None:
+    named = (settings.pop("cluster.id", "") or environment.get("CLUSTER_ID", "")).strip().strip("\"'")
     if named:
-        found.setdefault(QUORUM_ID.name, named.rstrip("="))  # Kafka takes its Base64 with padding, too
-    if VOTERS.name not in found and "controller.quorum.bootstrap.servers" not in found:
-        names = _controller_names(found)
-        port = next((port for name, _, port in _parts(found.get("listeners", "")) if name.upper() in names), "")
-        taken = {each.port for each in _parts(found.get("listeners") or found.get("advertised.listeners", ""))}
-        free = next(each for each in itertools.count(_CONTROLLER_PORT) if str(each) not in taken)
-        found[VOTERS.name] = f"{found.get('node.id') or found['broker.id']}@127.0.0.1:{port or free}"
+        settings.setdefault(QUORUM_ID.name, named.rstrip("="))  # Kafka takes its Base64 with padding, too
+    if VOTERS.name not in settings and "controller.quorum.bootstrap.servers" not in settings:
+        names = _controller_names(settings)
+        port = next((port for name, _, port in _parts(settings.get("listeners", "")) if name.upper() in names), "")
+        taken = {
+            listener.port for listener in _parts(settings.get("listeners") or settings.get("advertised.listeners", ""))
+        }
+        free = next(port for port in itertools.count(_CONTROLLER_PORT) if str(port) not in taken)
+        settings[VOTERS.name] = f"{settings.get('node.id') or settings['broker.id']}@127.0.0.1:{port or free}"
 
 
-def _node_id(found: Mapping[str, str], hostname: str) -> str:
+def _node_id(settings: Mapping[str, str], hostname: str) -> str:
     """Returns the default node id. In a cluster, it is the number at the end of the host name, as in the pods klamm-0
     and klamm-1 of a StatefulSet.
     """
     ordinal = re.search(r"-([0-9]+)$", hostname.partition(".")[0])
-    return ordinal[1] if ordinal and "," in found.get(VOTERS.name, "") else "1"
+    return ordinal[1] if ordinal and "," in settings.get(VOTERS.name, "") else "1"
 
 
-def _default_roles(found: Mapping[str, str]) -> str:
+def _default_roles(settings: Mapping[str, str]) -> str:
     """Returns the default roles. A node that is not one of several voters, such as a pod added to a StatefulSet, is
     only a broker.
     """
-    voters = [voter.partition("@")[0].strip() for voter in found.get(VOTERS.name, "").split(",")]
-    return "broker" if len(voters) > 1 and (found.get("node.id") or found["broker.id"]) not in voters else _ROLES
+    voters = [voter.partition("@")[0].strip() for voter in settings.get(VOTERS.name, "").split(",")]
+    return "broker" if len(voters) > 1 and (settings.get("node.id") or settings["broker.id"]) not in voters else _ROLES
 
 
-def _controller_names(found: Mapping[str, str]) -> set[str]:
-    return {name.strip().upper() for name in found.get("controller.listener.names", CONTROLLER_LISTENER).split(",")}
+def _controller_names(settings: Mapping[str, str]) -> set[str]:
+    return {name.strip().upper() for name in settings.get("controller.listener.names", CONTROLLER_LISTENER).split(",")}
 
 
-def _is_alone(found: Mapping[str, str], roles: frozenset[str]) -> bool:
-    """True if no other node can join, because the only controller is reached at a loopback address.
+def _is_alone(settings: Mapping[str, str], roles: frozenset[str]) -> bool:
+    """Returns True if no other node can join, because the only controller is reached at a loopback address.
 
     The two roles then talk through a socket, so that nobody who reaches a port can pose as a node.
     """
-    voters = found.get(VOTERS.name, "")
-    is_closed = _OF_NODES.isdisjoint(found) and NODES_LISTENER not in found["listeners"].upper()
+    voters = settings.get(VOTERS.name, "")
+    is_closed = _OF_NODES.isdisjoint(settings) and NODES_LISTENER not in settings["listeners"].upper()
     return len(roles) == 2 and is_closed and _LOOPBACK_VOTER.fullmatch(voters) is not None
 
 
@@ -256,32 +271,32 @@ class _Listener(NamedTuple):
 
 
 def _parts(text: str) -> list[_Listener]:
-    """The listeners in `listeners` or `advertised.listeners`. The node checks their form later."""
-    found = (part.strip().partition("://") for part in text.split(",") if part.strip())
-    return [_Listener(name, host, port) for name, _, address in found for host, _, port in (address.rpartition(":"),)]
+    """Returns the listeners in `listeners` or `advertised.listeners`. The node checks their form later."""
+    pieces = (part.strip().partition("://") for part in text.split(",") if part.strip())
+    return [_Listener(name, host, port) for name, _, address in pieces for host, _, port in (address.rpartition(":"),)]
 
 
-def _default_listeners(found: dict[str, str], *, has_inside: bool) -> list[_Listener]:
+def _default_listeners(settings: dict[str, str], *, has_inside: bool) -> list[_Listener]:
     """Returns the listeners for a container that names none. No added listener may bypass the protection of another.
 
     A listener for Kafka clients that is missing from the protocol map gets the protection of one that is in it. GRPC is
     then left to the node, which opens it only to this container.
     """
-    protocols = _protocols(found)
+    protocols = _protocols(settings)
     names = [name for name in _PORTS if has_inside or name != INSIDE_LISTENER]
     model = _first_protected(_PORTS, protocols)
     for name in [name for name in names if name not in protocols] if model else ():
         if name == GRPC_LISTENER:
             names.remove(name)
-            found.setdefault("inter.broker.listener.name", KAFKA_LISTENER)
+            settings.setdefault("inter.broker.listener.name", KAFKA_LISTENER)
         else:
-            _protect_like(model, name, found)
+            _protect_like(model, name, settings)
     return [_Listener(name, _ANYWHERE, str(_PORTS[name])) for name in names]
 
 
-def _protocols(found: Mapping[str, str]) -> dict[str, str]:
+def _protocols(settings: Mapping[str, str]) -> dict[str, str]:
     """Returns the protocol of each listener by name. As in Kafka, a listener may also be named after its protocol."""
-    pairs = (part.upper().partition(":") for part in found.get(PROTOCOL_MAP, "").split(","))
+    pairs = (part.upper().partition(":") for part in settings.get(PROTOCOL_MAP, "").split(","))
     return {name: name for name in SECURITY_PROTOCOLS} | {name.strip(): protocol.strip() for name, _, protocol in pairs}
 
 
@@ -289,30 +304,30 @@ def _first_protected(names: Iterable[str], protocols: Mapping[str, str]) -> str 
     return next((name for name in names if protocols.get(name, _PLAINTEXT) != _PLAINTEXT), None)
 
 
-def _protect_like(model: str | None, name: str, found: dict[str, str]) -> None:
+def _protect_like(model: str | None, name: str, settings: dict[str, str]) -> None:
     """Gives a listener the protocol and the settings of another one; without one, PLAINTEXT."""
-    protocol = _PLAINTEXT if model is None else _protocols(found)[model]
-    found[PROTOCOL_MAP] = ",".join(filter(None, (found.get(PROTOCOL_MAP), f"{name}:{protocol}")))
+    protocol = _PLAINTEXT if model is None else _protocols(settings)[model]
+    settings[PROTOCOL_MAP] = ",".join(filter(None, (settings.get(PROTOCOL_MAP), f"{name}:{protocol}")))
     if model is not None:
-        source, target = (f"listener.name.{each.lower()}." for each in (model, name))
-        for key in [key for key in found if key.startswith(source)]:
-            found.setdefault(target + key.removeprefix(source), found[key])
+        source, target = (f"listener.name.{listener.lower()}." for listener in (model, name))
+        for key in [key for key in settings if key.startswith(source)]:
+            settings.setdefault(target + key.removeprefix(source), settings[key])
 
 
-def _complete_listeners(found: dict[str, str], roles: frozenset[str], hostname: str) -> None:
+def _complete_listeners(settings: dict[str, str], roles: frozenset[str], hostname: str) -> None:
     """Lets each listener accept connections from outside the container, and gives it an address to tell clients."""
-    advertised = {each.name.upper(): each for each in _parts(found.get("advertised.listeners", ""))}
-    listeners = _parts(found.get("listeners", ""))
+    advertised = {listener.name.upper(): listener for listener in _parts(settings.get("advertised.listeners", ""))}
+    listeners = _parts(settings.get("listeners", ""))
     own_name = hostname or _OUTSIDE
     if not listeners and advertised:  # as both images do
-        listeners = [each._replace(host=_ANYWHERE) for each in advertised.values()]
+        listeners = [listener._replace(host=_ANYWHERE) for listener in advertised.values()]
     elif not listeners:
-        is_alone = "controller" in roles and "," not in found.get(VOTERS.name, "")
-        listeners = _default_listeners(found, has_inside=is_alone and bool(hostname))  # or one address serves all
-        for each in listeners if is_alone and hostname else ():
-            if each.name != INSIDE_LISTENER:
-                advertised[each.name] = each._replace(host=_OUTSIDE)
-    controllers = _controller_names(found)
+        is_alone = "controller" in roles and "," not in settings.get(VOTERS.name, "")
+        listeners = _default_listeners(settings, has_inside=is_alone and bool(hostname))  # or one address serves all
+        for listener in listeners if is_alone and hostname else ():
+            if listener.name != INSIDE_LISTENER:
+                advertised[listener.name] = listener._replace(host=_OUTSIDE)
+    controllers = _controller_names(settings)
     for_clients = []
     for at, (name, host, port) in enumerate(listeners):
         if name.upper() in controllers:
@@ -323,28 +338,35 @@ def _complete_listeners(found: dict[str, str], roles: frozenset[str], hostname: 
             for_clients.append(given._replace(host=given.host or own_name))
         elif listeners[at].host == _ANYWHERE:
             for_clients.append(_Listener(name, own_name, port))
-    names = [each.name.upper() for each in listeners if each.name.upper() not in controllers]
-    if INSIDE_LISTENER in names and INSIDE_LISTENER not in (protocols := _protocols(found)):
-        _protect_like(_first_protected(names, protocols), INSIDE_LISTENER, found)
-    found["listeners"] = ",".join(map(str, listeners))
-    found["advertised.listeners"] = ",".join(map(str, (*for_clients, *advertised.values())))
+    names = [listener.name.upper() for listener in listeners if listener.name.upper() not in controllers]
+    if INSIDE_LISTENER in names and INSIDE_LISTENER not in (protocols := _protocols(settings)):
+        _protect_like(_first_protected(names, protocols), INSIDE_LISTENER, settings)
+    settings["listeners"] = ",".join(map(str, listeners))
+    settings["advertised.listeners"] = ",".join(map(str, (*for_clients, *advertised.values())))
 
 
-def is_protected(found: Mapping[str, str]) -> bool:
-    """True if a listener for clients has TLS or logins, and no listener for Kafka clients is open. `found` holds the
-    node's settings.
+def is_protected(settings: Mapping[str, str]) -> bool:
+    """Returns True if a listener for clients has TLS or logins, and no listener for Kafka clients is open.
+
+    `settings` holds the node's settings.
     """
-    controllers = _controller_names(found)
-    names = [each.name.upper() for each in _parts(found.get("listeners", "")) if each.name.upper() not in controllers]
-    return _first_protected(names, _protocols(found)) is not None and open_listener(found) is None
+    controllers = _controller_names(settings)
+    names = [
+        listener.name.upper()
+        for listener in _parts(settings.get("listeners", ""))
+        if listener.name.upper() not in controllers
+    ]
+    return _first_protected(names, _protocols(settings)) is not None and open_listener(settings) is None
 
 
-def open_listener(found: Mapping[str, str]) -> str | None:
-    """Returns the host:port at which a program in the container reaches its node without TLS or login. `found` holds
-    the node's settings.
+def open_listener(settings: Mapping[str, str]) -> str | None:
+    """Returns the host:port at which a program in the container reaches its node without TLS or login.
+
+    `settings` holds the node's settings.
     """
-    protocols, others = _protocols(found), {*_controller_names(found), *GRPC_LISTENERS, NODES_LISTENER}
-    for name, host, port in _parts(found.get("listeners", "")):
+    protocols = _protocols(settings)
+    others = {*_controller_names(settings), *GRPC_LISTENERS, NODES_LISTENER}
+    for name, host, port in _parts(settings.get("listeners", "")):
         if name.upper() not in others and protocols.get(name.upper(), _PLAINTEXT) == _PLAINTEXT:
             return f"{'127.0.0.1' if host == _ANYWHERE else host}:{port}"
     return None

@@ -60,7 +60,8 @@ class FirstStart:
             ) from None
 
     async def _format_if_new(self, config: ControllerConfig, log_dirs: Sequence[Path]) -> None:
-        folder, note = config.metadata_log_dir, self.notes and self.notes / f"controller-{config.node_id}-is-formatted"
+        folder = config.metadata_log_dir
+        note = self.notes and self.notes / f"controller-{config.node_id}-is-formatted"
         if not (folder / MARKER).exists():
             if not await self._is_new(config, log_dirs, None if note is None else note.exists()):
                 logger.error(
@@ -78,7 +79,7 @@ class FirstStart:
         # It imports gRPC, for which a node first sets variables.
         from ...controller.first_start import check_is_new
 
-        has_no_data = not any(map(os.path.exists, (each / META_PROPERTIES for each in log_dirs)))
+        has_no_data = not any(map(os.path.exists, (log_dir / META_PROPERTIES for log_dir in log_dirs)))
         if len(config.voters) == 1:
             is_new = has_no_data
         elif is_noted is not None:

@@ -20,7 +20,7 @@ class FirstTopic(NamedTuple):
     cleanup_policy: str = ""
 
 
-def take_first_topics(found: dict[str, str], environment: Mapping[str, str]) -> tuple[FirstTopic, ...]:
+def take_first_topics(settings: dict[str, str], environment: Mapping[str, str]) -> tuple[FirstTopic, ...]:
     """Reads CREATE_TOPICS, and takes KAFKA_CREATE_TOPICS out of the settings.
 
     Without ZooKeeper settings, KAFKA_CREATE_TOPICS is a leftover: only wurstmeister's image reads it, and that image
@@ -28,10 +28,13 @@ def take_first_topics(found: dict[str, str], environment: Mapping[str, str]) -> 
 
     :raises KafkaConfigurationError: one has another form
     """
-    variable, text, separator = "CREATE_TOPICS", environment.get("CREATE_TOPICS", ""), ","
-    if "zookeeper.connect" in found and "create.topics" in found:
-        variable, text = "KAFKA_CREATE_TOPICS", found.pop("create.topics")
-        separator = found.pop("create.topics.separator", separator).replace("$'\n'", "\n")
+    variable = "CREATE_TOPICS"
+    text = environment.get("CREATE_TOPICS", "")
+    separator = ","
+    if "zookeeper.connect" in settings and "create.topics" in settings:
+        variable = "KAFKA_CREATE_TOPICS"
+        text = settings.pop("create.topics")
+        separator = settings.pop("create.topics.separator", separator).replace("$'\n'", "\n")
     topics = []
     for part in re.findall(rf"[^\s\"'{re.escape(separator)}]+", text):
         if (topic := _FORM.fullmatch(part)) is None:

@@ -54,8 +54,8 @@ def find_voters(row: Row, folder: str, network: Network | None = None) -> tuple[
     marker = read_marker(DiskFiles(), Path(folder))
     if marker is None:
         return _look(row, network or Network())
-    lists = (each for size in range(2, VOTERS_MAX + 1) for each in combinations(row.numbers, size))
-    return next((each for each in lists if row.quorum_id(each) == marker.quorum_id), ())
+    lists = (numbers for size in range(2, VOTERS_MAX + 1) for numbers in combinations(row.numbers, size))
+    return next((numbers for numbers in lists if row.quorum_id(numbers) == marker.quorum_id), ())
 
 
 def _look(row: Row, network: Network) -> tuple[int, ...]:
@@ -69,7 +69,9 @@ def _look(row: Row, network: Network) -> tuple[int, ...]:
             return ()
         # A neighbour may be a cluster of its own, as in examples of mirroring. It then has no such port.
         is_one_of_several = is_one_of_several or bool(network.controllers(sorted(existing)))
-        first = tuple(each for each in row.numbers if each == row.own or row.host(each) in existing)[:VOTERS_MAX]
+        first = tuple(number for number in row.numbers if number == row.own or row.host(number) in existing)[
+            :VOTERS_MAX
+        ]
         unchanged_s = network.now_s() - seen_at_s.setdefault(first, network.now_s())
         is_settled = first == tuple(row.numbers[:VOTERS_MAX]) or unchanged_s >= _ONE_MORE_S
         if is_one_of_several and is_settled and _IN_EVERY_LIST in first and len(first) >= max(2, row.size_min):

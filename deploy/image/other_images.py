@@ -57,15 +57,19 @@ def with_apaches_names(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_for_apaches_image(environment: Mapping[str, str]) -> bool:
-    """True if the variables were written for Apache's image. Any of Bitnami's variables are then leftovers, which have
-    no effect there and could weaken the cluster here.
+    """Returns True if the variables were written for Apache's image.
+
+    Any of Bitnami's variables are then leftovers, which have no effect there and could weaken the cluster here.
     """
     of_bitnami = (f"{_CFG}PROCESS_ROLES", f"{_CFG}LISTENERS")
     return "KAFKA_PROCESS_ROLES" in environment and environment.keys().isdisjoint(of_bitnami)
 
 
 def is_for_registry_alone(environment: Mapping[str, str]) -> bool:
-    """True for the variables of Confluent's registry. If services share a file of variables, those of a node decide."""
+    """Returns True for the variables of Confluent's registry.
+
+    If services share a file of variables, those of a node decide.
+    """
     given = [name for name, value in environment.items() if value.strip()]
     return any(map(_OF_REGISTRIES.fullmatch, given)) and not any(map(_OF_NODES.fullmatch, given))
 
@@ -97,12 +101,12 @@ def command_refusals(environment: Mapping[str, str], exists: Callable[[str], boo
     return refusals
 
 
-def unknown_image_refusals(found: Mapping[str, str], environment: Mapping[str, str]) -> list[str]:
+def unknown_image_refusals(settings: Mapping[str, str], environment: Mapping[str, str]) -> list[str]:
     """Returns a refusal if another image's scripts would have set up the listeners. Without them, the node would start
     unprotected or alone.
     """
     names = sorted(name for name, value in environment.items() if value and _OF_UNKNOWN_IMAGES.fullmatch(name))
-    if not names or not found.keys().isdisjoint(("listeners", "advertised.listeners")):
+    if not names or not settings.keys().isdisjoint(("listeners", "advertised.listeners")):
         return []
     return [
         f"{', '.join(names)}: these are for an image that Klamm does not know. Set KAFKA_LISTENERS and "
@@ -119,46 +123,48 @@ def folder_on_volume(is_mounted: Callable[[str], bool], environment: Mapping[str
     return _DEBEZIUM_DATA if is_wurstmeisters else next(filter(is_mounted, (_DEBEZIUM_DATA, *_APACHES_DATA)), None)
 
 
-def _translate_without_prefix(found: dict[str, str], environment: Mapping[str, str]) -> None:
+def _translate_without_prefix(settings: dict[str, str], environment: Mapping[str, str]) -> None:
     """Translates variables without a prefix. Other programs may use these names too, so a setting under Kafka's name
     takes precedence.
     """
     if roles := _NODE_ROLES.get(environment.get("NODE_ROLE", "")):
-        found.setdefault("process.roles", roles)
+        settings.setdefault("process.roles", roles)
     for variable, name in _WITHOUT_PREFIX.items():
-        is_spare = name.startswith("advertised.") and "advertised.listeners" in found
-        if environment.get(variable) and not is_spare and found.keys().isdisjoint(_REPLACED_BY.get(name, ())):
-            found.setdefault(name, environment[variable].strip())
+        is_spare = name.startswith("advertised.") and "advertised.listeners" in settings
+        if environment.get(variable) and not is_spare and settings.keys().isdisjoint(_REPLACED_BY.get(name, ())):
+            settings.setdefault(name, environment[variable].strip())
 
 
-def _translate_first_controllers(found: dict[str, str], read: Callable[[str], str]) -> None:
+def _translate_first_controllers(settings: dict[str, str], read: Callable[[str], str]) -> None:
     """Translates the list of first controllers. Each has the form id@host:port:directory-id (KIP-853)."""
-    if path := found.pop("initial.controllers.file", ""):
-        if not (text := read(path).strip()) and "controller" in found.get("process.roles", "controller"):
+    if path := settings.pop("initial.controllers.file", ""):
+        if not (text := read(path).strip()) and "controller" in settings.get("process.roles", "controller"):
             raise KafkaConfigurationError(f"KAFKA_INITIAL_CONTROLLERS_FILE={path}: the file is missing or empty")
-        found |= {"initial.controllers": text} if text else {}
-    if _VOTERS not in found and "initial.controllers" in found:
-        found[_VOTERS] = re.sub(r"(:[0-9]+):[\w-]{22}", r"\1", found.pop("initial.controllers"))
+        settings |= {"initial.controllers": text} if text else {}
+    if _VOTERS not in settings and "initial.controllers" in settings:
+        settings[_VOTERS] = re.sub(r"(:[0-9]+):[\w-]{22}", r"\1", settings.pop("initial.controllers"))
 
 
-def translate_old_settings(found: dict[str, str], environment: Mapping[str, str], read: Callable[[str], str]) -> None:
+def translate_old_settings(
+    settings: dict[str, str], environment: Mapping[str, str], read: Callable[[str], str]
+) -> None:
     """Completes the voters and the listeners as those images do. Newer settings come first.
 
     :raises KafkaConfigurationError: a file that a variable names is missing
     """
-    _translate_without_prefix(found, environment)
-    _translate_first_controllers(found, read)
-    if f"{_FOR_THE_HOST}://" in found.get("listeners", "") + found.get("advertised.listeners", ""):
-        found.setdefault(PROTOCOL_MAP, f"{_FOR_THE_HOST}:PLAINTEXT")
-    if _VOTERS in found and "," not in found[_VOTERS]:  # for Java, these hosts are its own machine
-        found[_VOTERS] = re.sub(r"@(0\.0\.0\.0)?:", "@127.0.0.1:", found[_VOTERS])
+    _translate_without_prefix(settings, environment)
+    _translate_first_controllers(settings, read)
+    if f"{_FOR_THE_HOST}://" in settings.get("listeners", "") + settings.get("advertised.listeners", ""):
+        settings.setdefault(PROTOCOL_MAP, f"{_FOR_THE_HOST}:PLAINTEXT")
+    if _VOTERS in settings and "," not in settings[_VOTERS]:  # for Java, these hosts are its own machine
+        settings[_VOTERS] = re.sub(r"@(0\.0\.0\.0)?:", "@127.0.0.1:", settings[_VOTERS])
     has_other_names = any(_is_bitnamis(name) or name in _WITHOUT_PREFIX for name in environment)
-    is_for_other_image = has_other_names or not found.keys().isdisjoint(_OLD_NAMES)
-    if "advertised.listeners" in found or not is_for_other_image:
+    is_for_other_image = has_other_names or not settings.keys().isdisjoint(_OLD_NAMES)
+    if "advertised.listeners" in settings or not is_for_other_image:
         return
-    port = found.get("port", "9092")
-    if "listeners" not in found:  # its clients expect the container's name at this port, not localhost
-        found["listeners"] = f"PLAINTEXT://{found.pop('host.name', '')}:{found.pop('port', port)}"
-    if "advertised.host.name" in found:
-        host = found.pop("advertised.host.name")
-        found["advertised.listeners"] = f"PLAINTEXT://{host}:{found.pop('advertised.port', port)}"
+    port = settings.get("port", "9092")
+    if "listeners" not in settings:  # its clients expect the container's name at this port, not localhost
+        settings["listeners"] = f"PLAINTEXT://{settings.pop('host.name', '')}:{settings.pop('port', port)}"
+    if "advertised.host.name" in settings:
+        host = settings.pop("advertised.host.name")
+        settings["advertised.listeners"] = f"PLAINTEXT://{host}:{settings.pop('advertised.port', port)}"

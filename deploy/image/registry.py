@@ -61,7 +61,10 @@ def run_registry(environment: Mapping[str, str]) -> int:
 
 
 def registry_settings(variables: RegistryVariables, grpc_servers: str) -> RegistrySettings:
-    """:raises KafkaConfigurationError: names all that is wrong"""
+    """Translates the variables into the settings of the registry.
+
+    :raises KafkaConfigurationError: names all that is wrong
+    """
     errors = ConfigErrors()
     for remark in variables.remarks:
         errors.remark(remark)
@@ -74,33 +77,34 @@ def _from_java(variables: RegistryVariables) -> dict[str, str]:
     protocol = variables.properties.get("kafkastore.security.protocol", "PLAINTEXT")
     mechanism = variables.properties.get("kafkastore.sasl.mechanism", "GSSAPI")
     java = ClientSettings((), variables.of_javas_client | {"security.protocol": protocol, "sasl.mechanism": mechanism})
-    found: dict[str, str] = {}
+    translated: dict[str, str] = {}
     if java.protocol.startswith("SASL") and JAAS_FILE in variables.properties:
         java = replace(java, properties=_client_section(variables.properties[JAAS_FILE]) | dict(java.properties))
     if "sasl.jaas.config" in java.properties and (login := java.login()):
-        found |= {"sasl.plain.username": login.user, "sasl.plain.password": login.password}
+        translated |= {"sasl.plain.username": login.user, "sasl.plain.password": login.password}
     if java.protocol.endswith("SSL"):
         stores = Certificates(java.tls_files()).current
         if trusted := stores.trust_store:
-            found["ssl.cafile"] = str(run_folder.write("registry-ca.pem", trusted.certificates.decode()))
+            translated["ssl.cafile"] = str(run_folder.write("registry-ca.pem", trusted.certificates.decode()))
         if own := stores.key_store:
             text = (own.private_key + own.certificate_chain).decode()
-            found["ssl.certfile"] = str(run_folder.write("registry-client.pem", text))
-    return {f"kafkastore.{key}": value for key, value in found.items()}
+            translated["ssl.certfile"] = str(run_folder.write("registry-client.pem", text))
+    return {f"kafkastore.{key}": value for key, value in translated.items()}
 
 
 def _client_section(path: str) -> dict[str, str]:
-    """The login for the brokers in a JAAS file, as a setting of Java's client. Empty if there is none."""
+    """Returns the login for the brokers in a JAAS file, as a setting of Java's client. Empty if there is none."""
     with suppress(KafkaConfigurationError, KeyError, ValueError):  # the client says what it lacks
         return {JAAS_CONFIG: modules_text(parse_sections(read_text(Path(path)))["KafkaClient"])}
     return {}
 
 
 def _is_open_by_accident(settings: RegistrySettings) -> bool:
-    """True if the registry would bypass the node's protection. A node trusts its own container, and a registry without
-    a login would pass that trust on to the network.
+    """Returns True if the registry would bypass the node's protection.
+
+    A node trusts its own container, and a registry without a login would pass that trust on to the network.
     """
-    is_private = all(each.address.is_loopback for each in settings.listeners)
+    is_private = all(listener.address.is_loopback for listener in settings.listeners)
     return (
         settings.client["security_protocol"] == "PLAINTEXT" and settings.authentication == "CLUSTER" and not is_private
     )
@@ -110,7 +114,10 @@ class RegistryBesideNode:
     """Keeps the registry's process running. It holds no state, so it may end at any time."""
 
     def __init__(self, environment: Mapping[str, str], *, is_node_protected: bool) -> None:
-        """:raises KafkaConfigurationError: the registry's variables are not valid, or leave it open unlike its node"""
+        """Checks the registry's variables, without starting it.
+
+        :raises KafkaConfigurationError: the registry's variables are not valid, or leave it open unlike its node
+        """
         listener = environment.get(REGISTRY_LISTENER) or REGISTRY_LISTENER_BESIDE_NODE
         self._environment = {**environment, REGISTRY_LISTENER: listener, SERVERS: GRPC}
         settings = registry_settings(registry_variables(self._environment), "localhost:9192")
@@ -170,24 +177,25 @@ def find_brokers(servers: str, properties: Mapping[str, str]) -> str:
     protocol = properties.get("kafkastore.security.protocol", "PLAINTEXT")
     if protocol.upper() != "PLAINTEXT" or "SSL://" in servers or "SASL_" in servers:
         raise KafkaConfigurationError(f"with TLS or logins, the registry needs the brokers' gRPC port: {_ADVICE}")
-    if not (found := _ask(named)):
+    if not (brokers := _ask(named)):
         print(f"Waiting for a broker at {servers} to tell its gRPC port. If none does, {_ADVICE}", file=sys.stderr)
-    while not found:
+    while not brokers:
         time.sleep(_POLL_SECONDS)
-        found = _ask(named)
-    return ",".join(map(str, found))
+        brokers = _ask(named)
+    return ",".join(map(str, brokers))
 
 
 def _ask(named: tuple[BrokerAddress, ...]) -> list[BrokerAddress]:
-    found = []
+    brokers = []
     for kafka in named:
         if addresses := grpc_addresses(kafka):
-            advertised, listening = addresses[0], addresses[-1]
+            advertised = addresses[0]
+            listening = addresses[-1]
             if Address(*listening).is_loopback and not Address(*kafka).is_loopback:
                 raise KafkaConfigurationError(f"{kafka} serves gRPC only to its own container: {_ADVICE}")
             relay_if_needed(Address(*advertised), Address(kafka.host, listening.port))
-            found.append(advertised)
-    return found
+            brokers.append(advertised)
+    return brokers
 
 
 def relay_if_needed(advertised: Address, real: Address) -> None:

@@ -51,7 +51,10 @@ class RegistryVariables:
 
 
 def registry_variables(environment: Mapping[str, str]) -> RegistryVariables:
-    """:raises KafkaConfigurationError: no broker is named, or a protection would be lost"""
+    """Reads the variables of Confluent's registry from the environment.
+
+    :raises KafkaConfigurationError: no broker is named, or a protection would be lost
+    """
     given = {name: value for name, value in environment.items() if name.startswith(PREFIX) and value.strip()}
     if not (servers := given.pop(SERVERS, "").strip()):
         raise KafkaConfigurationError(f"name the brokers in {SERVERS}; Klamm has no ZooKeeper")

@@ -36,7 +36,7 @@ def write(name: str, text: str) -> Path:
 
 
 def read(name: str) -> str:
-    """The text of a file, or "" if there is none."""
+    """Returns the text of a file, or "" if there is none."""
     if not (FOLDER / name).exists():
         return ""
     make_private(FOLDER)  # ignore a file that another user has put there
@@ -48,7 +48,7 @@ def note_user(name: str, mechanism: str, password: str) -> None:
 
     :raises KafkaConfigurationError: that is no mechanism of SCRAM
     """
-    numbers = {each.sasl_name: each.value for each in ScramMechanism}
+    numbers = {scram.sasl_name: scram.value for scram in ScramMechanism}
     if mechanism not in numbers:
         raise KafkaConfigurationError(f"the mechanism of user {name} must be one of {', '.join(numbers)}")
     write(_FIRST_USERS, read(_FIRST_USERS) + json.dumps([name, numbers[mechanism], password]) + "\n")

@@ -66,7 +66,8 @@ class FirstUser:
 
 def without_security_variables(environment: Mapping[str, str]) -> dict[str, str]:
     """Returns the variables that `translate_security` does not use."""
-    environment, is_bitnamis = _with_newer_names(environment), _is_for_bitnami(environment)
+    is_bitnamis = _is_for_bitnami(environment)
+    environment = _with_newer_names(environment)
     return {
         name: _JAAS_OPTION.sub("", value) if name in _OPTIONS else value
         for name, value in environment.items()
@@ -75,7 +76,7 @@ def without_security_variables(environment: Mapping[str, str]) -> dict[str, str]
 
 
 def translate_security(
-    found: dict[str, str], environment: Mapping[str, str], files: Files, remarks: list[str]
+    settings: dict[str, str], environment: Mapping[str, str], files: Files, remarks: list[str]
 ) -> tuple[FirstUser, ...]:
     """Adds the settings that these variables stand for. Returns the users with whom a new cluster begins.
 
@@ -83,21 +84,21 @@ def translate_security(
     """
     for store, key in _STORES.items():
         if name := environment.get(f"KAFKA_SSL_{store}_FILENAME", "").strip():
-            found.setdefault(key, f"{SECRETS_FOLDER}/{name}")
+            settings.setdefault(key, f"{SECRETS_FOLDER}/{name}")
     for store, key in _PASSWORDS.items():
         if name := environment.get(f"KAFKA_SSL_{store}_CREDENTIALS", "").strip():
-            found.setdefault(key, files.read(f"{SECRETS_FOLDER}/{name}").strip())
+            settings.setdefault(key, files.read(f"{SECRETS_FOLDER}/{name}").strip())
     if path := jaas_file_in(environment, _OPTIONS):
-        found.setdefault(JAAS_FILE, path)
+        settings.setdefault(JAAS_FILE, path)
     if not _is_for_bitnami(environment):
         return ()
-    bitnami = _Bitnami(found, _with_newer_names(environment), files, remarks)
+    bitnami = _Bitnami(settings, _with_newer_names(environment), files, remarks)
     bitnami.translate_tls()
     return bitnami.translate_sasl()
 
 
 def jaas_file_in(environment: Mapping[str, str], names: Sequence[str]) -> str | None:
-    """The JAAS file that these variables give to Java. The first of them takes precedence."""
+    """Returns the JAAS file that these variables give to Java. The first of them takes precedence."""
     paths: list[str] = _JAAS_OPTION.findall(" ".join(environment.get(name, "") for name in reversed(names)))
     return paths[-1] if paths else None
 
@@ -120,16 +121,18 @@ def _is_for_bitnami(environment: Mapping[str, str]) -> bool:
 class _Bitnami:
     """Does what the scripts in Bitnami's image do."""
 
-    def __init__(self, found: dict[str, str], environment: Mapping[str, str], files: Files, remarks: list[str]) -> None:
-        self._found = found
+    def __init__(
+        self, settings: dict[str, str], environment: Mapping[str, str], files: Files, remarks: list[str]
+    ) -> None:
+        self._settings = settings
         self._environment = environment
         self._files = files
         self._remarks = remarks
-        pairs = [part.upper().partition(":") for part in found.get(PROTOCOL_MAP, "").split(",")]
+        pairs = [part.upper().partition(":") for part in settings.get(PROTOCOL_MAP, "").split(",")]
         mapped = {name.strip(): protocol.strip() for name, _, protocol in pairs}
-        listeners = found.get("listeners") or found.get("advertised.listeners", "")
+        listeners = settings.get("listeners") or settings.get("advertised.listeners", "")
         names = [part.partition("://")[0].strip().upper() for part in listeners.split(",")]
-        self._controller = found.get("controller.listener.names", CONTROLLER_LISTENER).split(",")[0].strip().upper()
+        self._controller = settings.get("controller.listener.names", CONTROLLER_LISTENER).split(",")[0].strip().upper()
         self._protocols = {name: mapped.get(name, name) for name in (*names, self._controller)}
         # A file that may be meant for another image gets no defaults, because that image has none.
         self._has_default_password = not environment.keys().isdisjoint(_BITNAMIS_LISTENERS)
@@ -139,45 +142,48 @@ class _Bitnami:
         listeners = [name for name, protocol in self._protocols.items() if protocol.endswith("SSL")]
         if not listeners:
             return
-        found, ending = self._found, "pem" if self._variable("TLS_TYPE").upper() == "PEM" else "jks"
+        settings = self._settings
+        ending = "pem" if self._variable("TLS_TYPE").upper() == "PEM" else "jks"
         key_store = self._path(f"certs/kafka.keystore.{ending}")
-        if key_store and found.keys().isdisjoint({"ssl.keystore.location", "ssl.keystore.key"}):
+        if key_store and settings.keys().isdisjoint({"ssl.keystore.location", "ssl.keystore.key"}):
             if ending == "pem":
-                found["ssl.keystore.certificate.chain"] = self._files.read(key_store)
-                found["ssl.keystore.key"] = self._files.read(key_store.removesuffix("pem") + "key")
+                settings["ssl.keystore.certificate.chain"] = self._files.read(key_store)
+                settings["ssl.keystore.key"] = self._files.read(key_store.removesuffix("pem") + "key")
             else:
-                found["ssl.keystore.location"] = key_store
+                settings["ssl.keystore.location"] = key_store
         trust_store = self._variable("TLS_TRUSTSTORE_FILE") or self._path(f"certs/kafka.truststore.{ending}")
-        if trust_store and "ssl.truststore.certificates" not in found:
-            found.setdefault("ssl.truststore.location", trust_store)
+        if trust_store and "ssl.truststore.certificates" not in settings:
+            settings.setdefault("ssl.truststore.location", trust_store)
         for key in _PASSWORDS.values() if (password := self._variable("CERTIFICATE_PASSWORD")) else ():
-            found.setdefault(key, password)
+            settings.setdefault(key, password)
         client_auth = self._variable("TLS_CLIENT_AUTH")
-        if not client_auth and "ssl.client.auth" not in found and self._may_lack_defaults(listeners):
+        if not client_auth and "ssl.client.auth" not in settings and self._may_lack_defaults(listeners):
             self._remarks.append(
                 "clients with TLS need a certificate, as in Bitnami's later images; if yours have none, set "
                 "KAFKA_TLS_CLIENT_AUTH=none"
             )
-        found.setdefault("ssl.client.auth", client_auth or "required")
+        settings.setdefault("ssl.client.auth", client_auth or "required")
         for name in listeners:
             if client_auth := self._variable(f"TLS_{name}_CLIENT_AUTH"):
-                found.setdefault(f"listener.name.{name.lower()}.ssl.client.auth", client_auth)
+                settings.setdefault(f"listener.name.{name.lower()}.ssl.client.auth", client_auth)
 
     def translate_sasl(self) -> tuple[FirstUser, ...]:
         """Gives each listener its users for PLAIN, and returns those for SCRAM."""
-        found = self._found
+        settings = self._settings
         listeners = [name for name, protocol in self._protocols.items() if protocol.startswith("SASL")]
         if not listeners:
             return ()
-        mechanisms = found.setdefault(_MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")
+        mechanisms = settings.setdefault(_MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")
         if path := self._path("kafka_jaas.conf"):
-            found.setdefault(JAAS_FILE, path)
+            settings.setdefault(JAAS_FILE, path)
         if self._has_default_password and self._may_lack_defaults(listeners):
             self._has_default_password = False
-            if JAAS_FILE not in found and not self._variable("CLIENT_PASSWORDS"):
+            if JAAS_FILE not in settings and not self._variable("CLIENT_PASSWORDS"):
                 self._remarks.append("KAFKA_CLIENT_PASSWORDS is not set, and Bitnami's default user is not created")
         clients = self._users("CLIENT_USERS", "CLIENT_PASSWORDS", "user")
-        between_brokers = found.get("inter.broker.listener.name") or found.get("security.inter.broker.protocol", "")
+        between_brokers = settings.get("inter.broker.listener.name") or settings.get(
+            "security.inter.broker.protocol", ""
+        )
         brokers: dict[str, str] = {}
         for name in listeners:
             own: dict[str, str] = {}
@@ -187,8 +193,8 @@ class _Bitnami:
                 own = brokers = self._users("INTER_BROKER_USER", "INTER_BROKER_PASSWORD", "user")
             login = next(({"username": user, "password": password} for user, password in own.items()), {})
             module = plain_module(own if name == self._controller else clients | own, **login)
-            found.setdefault(f"listener.name.{name.lower()}.{JAAS_CONFIG}", modules_text([module]))
-        has_scram = found.get("sasl.mechanism.inter.broker.protocol", "").startswith("SCRAM")
+            settings.setdefault(f"listener.name.{name.lower()}.{JAAS_CONFIG}", modules_text([module]))
+        has_scram = settings.get("sasl.mechanism.inter.broker.protocol", "").startswith("SCRAM")
         users = clients | (brokers if has_scram else {})
         return tuple(
             FirstUser(name, mechanism, password)
@@ -198,13 +204,15 @@ class _Bitnami:
         )
 
     def _may_lack_defaults(self, listeners: list[str]) -> bool:
-        """True if it depends on the unknown version of Bitnami's image whether the defaults apply. The stricter
-        behavior is then chosen.
+        """Returns True if it depends on the unknown version of Bitnami's image whether the defaults apply.
+
+        The stricter behavior is then chosen.
         """
-        return "zookeeper.connect" in self._found and _KNOWN_TO_OLD_IMAGES.isdisjoint(listeners)
+        return "zookeeper.connect" in self._settings and _KNOWN_TO_OLD_IMAGES.isdisjoint(listeners)
 
     def _users(self, names_variable: str, passwords_variable: str, default_name: str) -> dict[str, str]:
-        user, passwords = self._variable(names_variable) or default_name, self._variable(passwords_variable)
+        user = self._variable(names_variable) or default_name
+        passwords = self._variable(passwords_variable)
         if not passwords:
             if not self._has_default_password:
                 return {}

@@ -67,8 +67,8 @@ class Row:
         return f"{self.before}{number}{self.after}"
 
     def voters(self, numbers: Sequence[int]) -> str:
-        """The value of `controller.quorum.voters`."""
-        return ",".join(f"{each + self.id_offset}@{self.host(each)}:{FOUND_PORT}" for each in numbers)
+        """Returns the value of `controller.quorum.voters`."""
+        return ",".join(f"{number + self.id_offset}@{self.host(number)}:{FOUND_PORT}" for number in numbers)
 
     def quorum_id(self, numbers: Sequence[int]) -> str:
         """Returns the quorum's name. It differs unless the controllers had the same ZooKeeper and have found the same
@@ -79,23 +79,23 @@ class Row:
 
 
 def replace_zookeeper(
-    found: dict[str, str], hostname: str, remarks: list[str], find_voters: Callable[[Row], tuple[int, ...]]
+    settings: dict[str, str], hostname: str, remarks: list[str], find_voters: Callable[[Row], tuple[int, ...]]
 ) -> list[str]:
     """Names the quorum, if `find_voters` returns the numbers of its members.
 
     Otherwise, returns a refusal if this seems to be one of several brokers, and adds a remark if it seems alone.
     """
-    if _CONNECT in found and _CONTROLLER_NAMES not in found:
-        _remove_control_plane(found)
-    if _CONNECT not in found or any(name in found for name in _OF_A_QUORUM):
+    if _CONNECT in settings and _CONTROLLER_NAMES not in settings:
+        _remove_control_plane(settings)
+    if _CONNECT not in settings or any(name in settings for name in _OF_A_QUORUM):
         return []
-    signs = _signs_of_others(found, hostname)
-    row = _row(found, has_others=bool(signs))
+    signs = _signs_of_others(settings, hostname)
+    row = _row(settings, has_others=bool(signs))
     if row is not None and (numbers := find_voters(row)):
-        found.pop("broker.id", None)
-        found.pop(_CONTROLLER_NAMES, None)  # it meant nothing without a quorum
-        found["node.id"] = str(row.own + row.id_offset)
-        found |= {VOTERS.name: row.voters(numbers), QUORUM_ID.name: row.quorum_id(numbers)}
+        settings.pop("broker.id", None)
+        settings.pop(_CONTROLLER_NAMES, None)  # it meant nothing without a quorum
+        settings["node.id"] = str(row.own + row.id_offset)
+        settings |= {VOTERS.name: row.voters(numbers), QUORUM_ID.name: row.quorum_id(numbers)}
         remarks.append(
             "these brokers take the place of their ZooKeeper; give further brokers the same list: "
             f"KAFKA_CONTROLLER_QUORUM_VOTERS={row.voters(numbers)}"
@@ -110,52 +110,55 @@ def replace_zookeeper(
     ]
 
 
-def _remove_control_plane(found: dict[str, str]) -> None:
+def _remove_control_plane(settings: dict[str, str]) -> None:
     """Removes the listener at which Kafka's controller called brokers (KIP-291). Its name could be mistaken for that of
     the quorum's listener.
     """
-    if found.get("control.plane.listener.name", "").upper() != CONTROLLER_LISTENER:
+    if settings.get("control.plane.listener.name", "").upper() != CONTROLLER_LISTENER:
         return
-    for key in found.keys() & {"listeners", "advertised.listeners"}:
-        parts = map(str.strip, found[key].split(","))
-        found[key] = ",".join(part for part in parts if not part.upper().startswith(f"{CONTROLLER_LISTENER}://"))
+    for key in settings.keys() & {"listeners", "advertised.listeners"}:
+        parts = map(str.strip, settings[key].split(","))
+        settings[key] = ",".join(part for part in parts if not part.upper().startswith(f"{CONTROLLER_LISTENER}://"))
 
 
-def _row(found: Mapping[str, str], *, has_others: bool) -> Row | None:
+def _row(settings: Mapping[str, str], *, has_others: bool) -> Row | None:
     """Returns the row of this broker, or None unless its host name has a number that corresponds to its id."""
-    listener = found.get("inter.broker.listener.name") or found.get("security.inter.broker.protocol", "PLAINTEXT")
-    advertised = re.findall(r"([\w-]+)://([^:,]*)", found.get("advertised.listeners", ""))
+    listener = settings.get("inter.broker.listener.name") or settings.get("security.inter.broker.protocol", "PLAINTEXT")
+    advertised = re.findall(r"([\w-]+)://([^:,]*)", settings.get("advertised.listeners", ""))
     place = _IN_A_ROW.fullmatch(next((host for name, host in advertised if name.upper() == listener.upper()), ""))
-    broker_id = found.get("broker.id") or found.get("node.id", "-1")
+    broker_id = settings.get("broker.id") or settings.get("node.id", "-1")
     if place is None or not (broker_id == "-1" or broker_id.isdecimal()):
         return None
     own = int(place[2])
     id_offset = 0 if broker_id == "-1" else int(broker_id) - own
     if id_offset % 100 not in (99, 0, 1):
         return None
-    counts = [int(found[name]) for name in _REPLICA_COUNTS if found.get(name, "").isdecimal()]
-    zookeeper = ",".join(sorted(map(str.strip, found[_CONNECT].split(","))))
+    counts = [int(settings[name]) for name in _REPLICA_COUNTS if settings.get(name, "").isdecimal()]
+    zookeeper = ",".join(sorted(map(str.strip, settings[_CONNECT].split(","))))
     return Row(place[1], place[3], own, id_offset, zookeeper, min(VOTERS_MAX, max([1 + has_others, *counts])))
 
 
-def _signs_of_others(found: Mapping[str, str], hostname: str) -> list[str]:
-    signs = [f"{name}={found[name]}" for name in _REPLICA_COUNTS if found.get(name, "1") != "1"]
-    if pod := _POD.search(found.get("advertised.listeners", "")):  # a StatefulSet counts from 0, whatever the ids are
+def _signs_of_others(settings: Mapping[str, str], hostname: str) -> list[str]:
+    signs = [f"{name}={settings[name]}" for name in _REPLICA_COUNTS if settings.get(name, "1") != "1"]
+    if pod := _POD.search(
+        settings.get("advertised.listeners", "")
+    ):  # a StatefulSet counts from 0, whatever the ids are
         return signs if pod[2] == "0" else [*signs, f"the host name {pod[1]}"]
-    broker_id = found.get("broker.id") or found.get("node.id", "-1")
+    broker_id = settings.get("broker.id") or settings.get("node.id", "-1")
     if broker_id == "-1":  # ZooKeeper chose the ids, so only their names tell the brokers apart
-        hosts = (*re.findall(r"://([^:,]+)", found.get("advertised.listeners", "")), hostname)
+        hosts = (*re.findall(r"://([^:,]+)", settings.get("advertised.listeners", "")), hostname)
         return signs + [f"the host name {host}" for host in hosts if _is_not_the_first(host)][:1]
     # Beside a broker 0 there may be a broker 1, which cannot tell that it is the second.
-    is_one_of_a_row = broker_id == "0" and _NUMBERED_HOST.search(found.get("advertised.listeners", "")) is not None
+    is_one_of_a_row = broker_id == "0" and _NUMBERED_HOST.search(settings.get("advertised.listeners", "")) is not None
     if broker_id not in _FIRST_IDS or is_one_of_a_row:
         signs.append(f"broker.id={broker_id}")
     return signs
 
 
 def _is_not_the_first(host: str) -> bool:
-    """True if the name shows that this is not the first broker. That includes the number 0, because broker 1 cannot
-    tell that it is the second.
+    """Returns True if the name shows that this is not the first broker.
+
+    That includes the number 0, because broker 1 cannot tell that it is the second.
     """
     name = host.lower().partition(".")[0]
     place = _PLACE_IN_A_ROW.fullmatch(name)

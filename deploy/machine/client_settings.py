@@ -127,12 +127,12 @@ FILES: Final[Mapping[str, str]] = {
 
 
 def clients_with_files(layout: ClusterLayout) -> Mapping[str, str]:
-    """The clients that have a file of settings, and what to call them."""
+    """Returns the clients that have a file of settings, and what to call them."""
     return {**FILES, REGISTRY_CLIENT: "SchemaRegistryClient"} if layout.registries else FILES
 
 
 def settings_path(folder: Path, client: str, user: str = APP) -> Path:
-    """The file with the settings of a client."""
+    """Returns the file with the settings of a client."""
     return user_folder(folder, user) / f"{client}.properties"
 
 

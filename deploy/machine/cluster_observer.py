@@ -111,7 +111,7 @@ class ClusterObserver:
         return active_controller(self.quorum())
 
     def quorum_is_caught_up(self) -> bool:
-        """True if all controllers have the complete metadata log."""
+        """Returns True if all controllers have the complete metadata log."""
         quorum = self.quorum()
         if quorum is None or len(quorum.nodes) < len(self._layout.controllers):
             return False
@@ -135,7 +135,7 @@ class ClusterObserver:
 
     def high_watermarks(self, topic: TopicDescription) -> dict[int, int]:
         """Returns the high watermark of each partition whose leader responds."""
-        found: dict[int, int] = {}
+        watermarks: dict[int, int] = {}
         for leader_id in sorted({partition.leader_id for partition in topic.partitions if partition.leader_id >= 0}):
             spec = self._layout.node(leader_id)
             if not self._is_running(spec):
@@ -154,8 +154,8 @@ class ClusterObserver:
             )
             response = self._list_offsets(spec, request)
             if response is not None:
-                found.update({p.partition: p.offset for p in response.partitions if p.error_code == 0})
-        return found
+                watermarks.update({p.partition: p.offset for p in response.partitions if p.error_code == 0})
+        return watermarks
 
     def _list_offsets(self, spec: NodeSpec, request: ListOffsetsRequest) -> ListOffsetsResponse | None:
         return _response(self._broker(spec).ListOffsets, request, CALL_SECONDS)
@@ -165,7 +165,8 @@ class ClusterObserver:
 
     def _broker(self, spec: NodeSpec) -> BrokerStub:
         """Stubs are kept, because making one takes longer than a call."""
-        channel, known = self._channel(spec), self._stubs.get(spec.name)
+        channel = self._channel(spec)
+        known = self._stubs.get(spec.name)
         if known is None or known[0] is not channel:
             known = self._stubs[spec.name] = channel, BrokerStub(channel)
         return known[1]
@@ -182,7 +183,8 @@ def _response(method: grpc.UnaryUnaryMultiCallable[Request, T], request: Request
     try:
         if not is_wall_time_faked():
             return method(request, timeout=timeout_s)
-        call, has_ended = method.future(request), threading.Event()
+        call = method.future(request)
+        has_ended = threading.Event()
         call.add_done_callback(lambda _: has_ended.set())
         if has_ended.wait(timeout_s):
             return call.result()

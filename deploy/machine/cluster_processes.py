@@ -46,7 +46,9 @@ class ClusterProcesses:
         identities: Mapping[str, ProcessIdentity] | None = None,
         launcher: SharedLauncher | None = None,
     ) -> None:
-        """`identities` are the processes that another program started earlier, by name. Without a `launcher`, each node
+        """Prepares to manage the processes of a cluster.
+
+        `identities` are the processes that another program started earlier, by name. Without a `launcher`, each node
         imports its modules itself.
         """
         self._layout = layout
@@ -89,7 +91,7 @@ class ClusterProcesses:
         return self.confirm(self.order(specs, options))
 
     def prepare(self, specs: Sequence[NodeSpec]) -> None:
-        """The first step of `spawn`: writes the files of these nodes."""
+        """Writes the files of these nodes. This is the first step of `spawn`."""
         for spec in specs:
             if self.state(spec) is not ProcessState.DOWN:
                 raise NodeStateError(f"{spec.name} is already {self.state(spec).value} (pid {self.pid(spec)})")
@@ -109,7 +111,10 @@ class ClusterProcesses:
     def order(
         self, specs: Sequence[NodeSpec], options: Sequence[str] = (), variables: Mapping[str, str] | None = None
     ) -> list[NodeOrder]:
-        """The second step, which does not wait for the launcher. `variables` are added to the environment."""
+        """Orders the processes, without waiting for the launcher.
+
+        This is the second step of `spawn`. `variables` are added to the environment.
+        """
         commands = {spec.process: (spec, [*self._command_of(spec), *options]) for spec in specs}
         environment = node_environment({**self._environment, **(variables or {})})
         if self._launcher is not None:
@@ -122,11 +127,12 @@ class ClusterProcesses:
         return orders
 
     def confirm(self, orders: Sequence[NodeOrder]) -> list[NodeProcess]:
-        """The last step of `spawn`."""
+        """Returns the ordered processes once they have started. This is the last step of `spawn`."""
         return [order.process or self._note(order.confirm()) for order in orders]
 
     def _note(self, node: NodeProcess) -> NodeProcess:
-        self.identities[node.spec.process], self._children[node.spec.process] = node.identity, node.popen
+        self.identities[node.spec.process] = node.identity
+        self._children[node.spec.process] = node.popen
         self._on_spawn(node)
         return node
 

@@ -36,7 +36,7 @@ class ClusterUsers:
             admin.close()
 
     def settings(self, client: str, user: str, mechanism: str) -> dict[str, Any]:
-        """See `LocalCluster.client_settings`."""
+        """Returns the settings of a client. See `LocalCluster.client_settings`."""
         if not self.layout.is_secure:
             return client_settings(self.layout, client, None)
         if mechanism not in LOGIN_MECHANISMS:
@@ -45,7 +45,7 @@ class ClusterUsers:
         return client_settings(self.layout, client, login)
 
     def add(self, user: str, password: str | None) -> str:
-        """See `LocalCluster.add_user`."""
+        """Adds a user. See `LocalCluster.add_user`."""
         import secrets  # imported here, so that no start waits for it
 
         password = secrets.token_urlsafe() if password is None else password
@@ -58,7 +58,7 @@ class ClusterUsers:
         return password
 
     def remove(self, user: str) -> None:
-        """See `LocalCluster.remove_user`."""
+        """Removes a user. See `LocalCluster.remove_user`."""
         self._check_secure()
         if user in (ADMIN, APP):
             self.add(user, read_password(self.layout.folder, user))
@@ -70,7 +70,7 @@ class ClusterUsers:
     def allow(
         self, user: str, operations: tuple[str, ...], topic: str | None, group: str | None, transactional_id: str | None
     ) -> None:
-        """See `LocalCluster.allow`."""
+        """Grants rights to a user. See `LocalCluster.allow`."""
         self._check_secure()
         self._password(user)  # nobody would notice that a misspelled user got the right
         acls = access_control_entries(user, operations, topic, group, transactional_id)
@@ -109,7 +109,7 @@ class ClusterUsers:
 def access_control_entries(
     user: str, operations: tuple[str, ...], topic: str | None, group: str | None, transactional_id: str | None
 ) -> list[AccessControlEntry]:
-    """Each operation with each of the resources, or with the cluster if there is none.
+    """Returns an entry for each operation on each of the resources, or on the cluster if none is named.
 
     :raises ValueError: an operation is unknown, or its resource does not have it; names those that it has
     """
@@ -133,15 +133,15 @@ def access_control_entries(
         ResourceType.TRANSACTIONAL_ID: transactional_id,
     }
     resources = {kind: name for kind, name in named.items() if name is not None} or {ResourceType.CLUSTER: CLUSTER_NAME}
-    found = []
+    entries = []
     for kind, name in resources.items():
-        possible = {each.name.lower(): each for each in (Operation.ALL, *SUPPORTED_OPERATIONS[kind])}
+        possible = {operation.name.lower(): operation for operation in (Operation.ALL, *SUPPORTED_OPERATIONS[kind])}
         is_prefix = name.endswith("*") and name != ANYTHING
         for operation in operations:
             if operation.lower() not in possible:
                 what = kind.name.lower().replace("_", " ")
                 raise ValueError(f"{operation!r} is no operation of a {what}; use one of {', '.join(possible)}")
-            found.append(
+            entries.append(
                 AccessControlEntry(
                     resource_type=kind,
                     pattern_type=PatternType.PREFIXED if is_prefix else PatternType.LITERAL,
@@ -152,4 +152,4 @@ def access_control_entries(
                     permission=Permission.ALLOW,
                 )
             )
-    return found
+    return entries

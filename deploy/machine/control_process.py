@@ -33,7 +33,7 @@ def command_socket(layout: ClusterLayout) -> Path:
 
 
 def is_running(layout: ClusterLayout) -> bool:
-    """True if the process accepts calls."""
+    """Returns True if the process accepts calls."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(_STOP_SECONDS_MAX)
         return probe.connect_ex(str(command_socket(layout))) == 0

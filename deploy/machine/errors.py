@@ -21,7 +21,10 @@ class DeployError(Exception):
 
 
 def check_operating_system() -> None:
-    """:raises DeployError: nodes cannot run here"""
+    """Checks that nodes can run on this operating system.
+
+    :raises DeployError: nodes cannot run here
+    """
     if not can_run_servers():
         raise DeployError(USE_WSL)
 

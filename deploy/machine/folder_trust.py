@@ -17,12 +17,15 @@ from .errors import ClusterStateError
 
 
 def check_owner(folder: Path) -> None:
-    """:raises ClusterStateError: the folder exists, and another user owns it or may write to it"""
+    """Checks that no other user can change the folder.
+
+    :raises ClusterStateError: the folder exists, and another user owns it or may write to it
+    """
     if sys.platform == "win32" or not folder.is_dir():
         return
-    found = folder.stat()
-    is_shared = found.st_mode & stat.S_IWOTH or (found.st_mode & stat.S_IWGRP and not _is_own_group(found.st_gid))
-    if found.st_uid != os.geteuid() or is_shared:
+    status = folder.stat()
+    is_shared = status.st_mode & stat.S_IWOTH or (status.st_mode & stat.S_IWGRP and not _is_own_group(status.st_gid))
+    if status.st_uid != os.geteuid() or is_shared:
         raise ClusterStateError(
             f"{folder} belongs to another user, or others may write to it, so they could make a cluster there read "
             "or overwrite your files; make it yours and run `chmod go-w` on it, or choose a folder in your home "
@@ -31,7 +34,7 @@ def check_owner(folder: Path) -> None:
 
 
 def folder_id(folder: Path) -> str:
-    """A name for this folder that a copy, a clone or an unpacked archive does not share."""
+    """Returns a name for this folder that a copy, a clone or an unpacked archive does not share."""
     return f"{folder.stat().st_ino}-{zlib.crc32(os.fsencode(folder.resolve())):08x}"
 
 
@@ -45,14 +48,18 @@ def links_out_of(folder: Path, patterns: Collection[str]) -> list[str]:
 
 
 def _is_own_group(group_id: int) -> bool:
-    """True for a group with only this user. Many systems give each user one, and let it write to new folders."""
+    """Returns True for a group with only this user.
+
+    Many systems give each user one, and let it write to new folders.
+    """
     if sys.platform == "win32":
         return False
     import grp  # imported here, because Windows lacks these modules
     import pwd
 
     try:
-        group, user = grp.getgrgid(group_id), pwd.getpwuid(os.geteuid()).pw_name
+        group = grp.getgrgid(group_id)
+        user = pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:
         return False
     return group.gr_name == user and set(group.gr_mem) <= {user}

@@ -38,7 +38,9 @@ _RESPONSE_SECONDS_MAX: Final = 60.0
 
 
 def can_launch(command: Sequence[str]) -> bool:
-    """True if a launcher can take over this command line: it starts a node in the usual way, with nothing around it."""
+    """Returns True if a launcher can take over this command line: it starts a node in the usual way, with nothing
+    around it.
+    """
     *start, program = [*command[: len(PYTHON) + 1]]
     return tuple(start) == PYTHON and program in NODE_PROGRAMS
 
@@ -120,7 +122,10 @@ class OrderedProcess:
         return self._process
 
     def abandon(self) -> None:
-        """If the process has not started yet, it never will. Otherwise it goes on, and a reaper must end it."""
+        """Gives up the order.
+
+        If the process has not started yet, it never will. Otherwise it goes on, and a reaper must end it.
+        """
         self._stdout.close()
         self._status_pipe.close()
 
@@ -249,7 +254,7 @@ class SharedLauncher:
     def order(
         self, command: Sequence[str], folder: Path, environment: Mapping[str, str], log: IO[bytes]
     ) -> OrderedProcess | None:
-        """Like `start`, but does not wait for the launcher."""
+        """Orders a process like `start`, but does not wait for the launcher."""
         with self._lock:
             launcher = self._fitting(1, environment) if can_launch(command) else None
             return None if launcher is None else launcher.order(LaunchOrder(command, str(folder), environment), log)

@@ -88,7 +88,7 @@ class NodeSpec:
         return tuple(port for port in (self.port, self.kafka_port, self.http_port) if port is not None)
 
     def at(self, port: int) -> str:
-        """The address of one of its ports."""
+        """Returns the address of one of its ports."""
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
 
     @property
@@ -136,7 +136,7 @@ class ClusterLayout:
     @property
     def registry_urls(self) -> tuple[str, ...]:
         """The URL of each instance of the schema registry."""
-        return tuple(f"{self.registry_scheme}://{each.address}" for each in self.registries)
+        return tuple(f"{self.registry_scheme}://{registry.address}" for registry in self.registries)
 
     @property
     def registry_scheme(self) -> str:
@@ -232,16 +232,16 @@ class ClusterLayout:
 
     def in_process_of(self, node: NodeSpec) -> tuple[NodeSpec, ...]:
         """Returns the node, and the other node that shares its process, if there is one."""
-        return tuple(each for each in self.members if each.process == node.process)
+        return tuple(member for member in self.members if member.process == node.process)
 
     def config_text(self, node: NodeSpec) -> str:
         """Returns the content of the configuration file for the node's process."""
         if node.role == REGISTRY:
             return properties_text(self._registry_config(node))
         config: dict[str, str] = {}
-        for each in self.in_process_of(node):
+        for member in self.in_process_of(node):
             listeners = [*filter(None, (config.get("listeners"),))]
-            config.update(self._config(each))
+            config.update(self._config(member))
             config["listeners"] = ",".join((*listeners, config["listeners"]))
         if node.is_combined:
             config["process.roles"] = f"{BROKER},{CONTROLLER}"
@@ -292,7 +292,7 @@ class ClusterLayout:
 
 
 def process_count(*, brokers: int, controllers: int, combined: bool) -> int:
-    """How many processes such a cluster has."""
+    """Returns how many processes such a cluster has."""
     return max(brokers, controllers) if combined else brokers + controllers
 
 
@@ -319,7 +319,10 @@ def _socket_dir(folder: Path) -> Path:
 
 
 def check_folder(folder: Path) -> None:
-    """:raises ClusterStateError: others can change the folder, or its path cannot be used in a broker's settings"""
+    """Checks that the folder can hold a cluster.
+
+    :raises ClusterStateError: others can change the folder, or its path cannot be used in a broker's settings
+    """
     check_owner(folder)
     if "," in str(folder.absolute()):
         raise ClusterStateError(
@@ -328,7 +331,10 @@ def check_folder(folder: Path) -> None:
 
 
 def check_broker_config(broker_config: Mapping[str, str] | None) -> None:
-    """:raises ClusterStateError: the settings are not for brokers whose ports lie side by side on one machine"""
+    """Checks that the brokers' settings suit a local cluster.
+
+    :raises ClusterStateError: the settings are not for brokers whose ports lie side by side on one machine
+    """
     if str((broker_config or {}).get("num.workers", "1")).strip() != "1":
         raise ClusterStateError(
             "num.workers is for brokers that have a machine each; on one machine, start more brokers instead"
@@ -336,22 +342,24 @@ def check_broker_config(broker_config: Mapping[str, str] | None) -> None:
 
 
 def check_new_folder(folder: Path) -> None:
-    """Called before anything is written for a new cluster, so that a refused start leaves nothing behind.
+    """Checks the folder of a new cluster.
+
+    Call it before writing anything, so that a refused start leaves nothing behind.
 
     :raises ClusterStateError: see `check_folder`. Or the folder is, or lies in, the data folder of a broker: an Apache
         Kafka would not start again with it
     """
     check_folder(folder)
-    for each in (folder.resolve(), *folder.resolve().parents):
-        if (each / "meta.properties").exists():
+    for ancestor in (folder.resolve(), *folder.resolve().parents):
+        if (ancestor / "meta.properties").exists():
             raise ClusterStateError(
-                f"{each} is the data folder of a broker of Apache Kafka or Klamm; choose a folder elsewhere for the "
-                "cluster"
+                f"{ancestor} is the data folder of a broker of Apache Kafka or Klamm; choose a folder elsewhere "
+                "for the cluster"
             )
 
 
 def is_node_folder(folder: Path) -> bool:
-    """True if a node of a cluster was started in this folder, or if it is empty."""
+    """Returns True if a node of a cluster was started in this folder, or if it is empty."""
     return (folder / CONFIG_FILE).is_file() or (folder.is_dir() and not any(folder.iterdir()))
 
 
@@ -431,6 +439,9 @@ def lay_out(
 
 
 def directory_of(socket_dir: Path, process: str) -> Path:
-    """Where a process looks for sockets. If the path is too long for its own directory, that is the shared one."""
+    """Returns where a process looks for sockets.
+
+    If the path is too long for its own directory, that is the shared one.
+    """
     own = socket_dir / process
     return own if len(os.fsencode(own)) + len("/65535") <= PATH_BYTES_MAX else socket_dir

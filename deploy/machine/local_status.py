@@ -73,7 +73,7 @@ def local_status(layout: ClusterLayout, processes: ClusterProcesses, observer: C
 
 def _registry_problems(layout: ClusterLayout, registries: tuple[NodeStatus, ...]) -> tuple[str, ...]:
     """Asks the running instances whether they are ready. The others are reported by the state of their processes."""
-    if not (urls := ",".join(each.address for each in registries if each.process == RUNNING)):
+    if not (urls := ",".join(registry.address for registry in registries if registry.process == RUNNING)):
         return ()
     from ...schemas.registry_client import RegistryClient, RegistrySettings  # most clusters need no HTTP client
 
@@ -85,7 +85,7 @@ def _controller(
     node: NodeStatus, responses: Mapping[int, DescribeQuorumResponse], quorum: DescribeQuorumResponse | None
 ) -> NodeStatus:
     members = () if quorum is None else quorum.nodes
-    member = next((each for each in members if each.controller_id == node.node_id), None)
+    member = next((member for member in members if member.controller_id == node.node_id), None)
     if node.node_id in responses:
         # A controller that `klamm controller remove` took out of the quorum has no vote, and that is no problem.
         node = replace(node, voter=responses[node.node_id].voter or member is None)

@@ -207,7 +207,7 @@ def dismiss_reaper(reaper: subprocess.Popen[bytes]) -> int:
 
 
 def tell_reaper_to_end(reaper: subprocess.Popen[bytes]) -> None:
-    """Like `dismiss_reaper`, but does not wait."""
+    """Tells the reaper to end. Unlike `dismiss_reaper`, it does not wait."""
     assert reaper.stdin is not None
     with contextlib.suppress(BrokenPipeError):
         reaper.stdin.write(END)  # closing the pipe is not enough, because a fork of this process may have it open, too

@@ -69,7 +69,7 @@ def cut_off(layout: ClusterLayout, spec: NodeSpec, pid: int) -> None:
 
 
 def is_cut_off(layout: ClusterLayout, spec: NodeSpec) -> bool:
-    """True from `cut_off` to `connect`."""
+    """Returns True from `cut_off` to `connect`."""
     shared = layout.network.socket_dir
     return shared is not None and (shared / spec.process / _MARK).exists()
 
@@ -114,7 +114,7 @@ def _link(path: Path, target: str) -> None:
 
 
 def _listens(path: Path) -> bool:
-    """True if the node listens. Only then does it handle SIGUSR2, which would otherwise end it."""
+    """Returns True if the node listens. Only then does it handle SIGUSR2, which would otherwise end it."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
         return probe.connect_ex(str(path)) in (0, errno.EAGAIN)

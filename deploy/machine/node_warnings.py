@@ -17,12 +17,12 @@ _LINE_LENGTH_MAX: Final = 400
 
 
 def log_sizes(nodes: Iterable[NodeSpec]) -> dict[Path, int]:
-    """How much each node has logged until now, in bytes. Pass this to `warnings_since`."""
+    """Returns how much each node has logged until now, in bytes. Pass this to `warnings_since`."""
     return {node.log_path: node.log_path.stat().st_size for node in nodes if node.log_path.exists()}
 
 
 def warnings_since(nodes: Iterable[NodeSpec], sizes: Mapping[Path, int]) -> list[str]:
-    """The lines of level WARNING or above, in the order of their times; the last `LINES_MAX` if there are more."""
+    """Returns the lines of level WARNING or above, oldest first, and at most the last `LINES_MAX`."""
     lines: list[str] = []
     for path in dict.fromkeys(node.log_path for node in nodes):  # the two halves of a combined node share a log
         try:

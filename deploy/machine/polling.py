@@ -32,7 +32,7 @@ class WaitCancelled(BaseException):
 
 
 def monotonic() -> float:
-    """The seconds of `time.monotonic`."""
+    """Returns the seconds of `time.monotonic`."""
     return monotonic_ns() / 1e9
 
 
@@ -52,7 +52,7 @@ def poll(condition: Callable[[], T], *, deadline: float, quick_rounds: int = 0) 
 
 
 def pause_after(asked_s: float) -> float:
-    """The seconds to pause after a question that took this long."""
+    """Returns the seconds to pause after a question that took this long."""
     return min(max(PAUSE_SECONDS_MIN, PAUSE_PER_SECOND_ASKED * asked_s), PAUSE_SECONDS_MAX)
 
 

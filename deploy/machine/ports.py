@@ -96,7 +96,10 @@ def _bound(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -
 
 
 def _check(host: str, port: int) -> None:
-    """Also tries all addresses at once: macOS would let the node take clients from a program that listens there."""
+    """Checks that the port is free, also on the wildcard address.
+
+    Otherwise macOS would let the node take clients from a program that listens there.
+    """
     for address in (host, "::" if ":" in host else "0.0.0.0"):
         _bound(address, port).close()
 

@@ -10,5 +10,5 @@ _ESCAPES: Final = str.maketrans({"\\": "\\\\", "\n": "\\n", "\r": "\\r"})
 
 
 def properties_text(settings: Mapping[str, str]) -> str:
-    """One `key=value` line for each setting, in their order."""
+    """Returns one `key=value` line for each setting, in their order."""
     return "".join(f"{name}={value.translate(_ESCAPES)}\n" for name, value in settings.items())

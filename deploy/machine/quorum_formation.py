@@ -29,7 +29,7 @@ def load_or_draw_quorum_id(folder: Path) -> str:
 
 
 def is_formed(folder: Path) -> bool:
-    """True after `mark_formed`: a controller without data has then lost it, and is not new."""
+    """Returns True after `mark_formed`: a controller without data has then lost it, and is not new."""
     return (folder / _FORMED_FILE).exists()
 
 

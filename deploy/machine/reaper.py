@@ -60,7 +60,7 @@ def process_start_time(pid: int) -> str | None:
 
 
 def process_is_stopped(pid: int) -> bool:
-    """True if the process exists and is paused (SIGSTOP)."""
+    """Returns True if the process exists and is paused (SIGSTOP)."""
     if not HAS_PROC:
         return _ask_psutil(pid, lambda process: process.status()) == "stopped"
     fields = _stat_fields(pid)
@@ -94,13 +94,14 @@ def signal_process(pid: int, start_time: str, signal_number: int) -> bool:
 
 def processes_with_token(token: str) -> set[tuple[int, str]]:
     """Returns all processes with this token in their environment, or none if the system does not show environments."""
-    found = ((pid, process_start_time(pid)) for pid in _pids() if pid != os.getpid() and _has_token(pid, token))
-    return {(pid, start_time) for pid, start_time in found if start_time is not None}
+    processes = ((pid, process_start_time(pid)) for pid in _pids() if pid != os.getpid() and _has_token(pid, token))
+    return {(pid, start_time) for pid, start_time in processes if start_time is not None}
 
 
 def main(arguments: list[str]) -> int:
     """Waits until the owner has ended, and then cleans up."""
-    owner_pid, token = int(arguments[0]), arguments[1]
+    owner_pid = int(arguments[0])
+    token = arguments[1]
     folders = [folder + suffix for folder in arguments[2:] for suffix in ("", ENDED_SUFFIX)]
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)

@@ -13,7 +13,7 @@ _PACKAGES: Final = ("starlette", "uvicorn", "fastavro", "grpc_tools", "jsonschem
 
 @cache
 def has_registry_extra() -> bool:
-    """True if a schema registry can be started."""
+    """Returns True if a schema registry can be started."""
     return all(map(find_spec, _PACKAGES))
 
 

@@ -49,12 +49,12 @@ def removable_folders(folder: Path) -> set[Path]:
         if pids:
             ending = f"kill {' '.join(map(str, pids))}"
             raise ClusterStateError(f"the cluster in {folder} is still running; stop it with `{ending}`") from error
-        found = {path for path in folder.iterdir() if _is_node_folder(path)}
-        if not found and not any((folder / name).exists() for name in QUORUM_FILES):
+        node_folders = {path for path in folder.iterdir() if _is_node_folder(path)}
+        if not node_folders and not any((folder / name).exists() for name in QUORUM_FILES):
             raise ClusterStateError(
                 f"{state_path(folder)} is not a file of Klamm, and there is no cluster in {folder}; nothing was deleted"
             ) from error
-        return found
+        return node_folders
     else:
         running = [name for name, state in cluster.states().items() if state is not ProcessState.DOWN]
         if running:
@@ -64,8 +64,10 @@ def removable_folders(folder: Path) -> set[Path]:
 
 
 def check_no_nodes(folder: Path) -> None:
-    """Called if a folder has no cluster. Somebody may have deleted the folder while the cluster was running. Its nodes
-    would then write into the folders of a new cluster in the same place.
+    """Checks that no nodes are running in a folder that has no cluster.
+
+    Somebody may have deleted the folder while the cluster was running. Its nodes would then write into the folders of a
+    new cluster in the same place.
 
     :raises ClusterStateError: such nodes are running
     """

@@ -38,7 +38,7 @@ def replace_all_disks(layout: ClusterLayout, processes: ClusterProcesses, url: s
     options = [*options, *prepare_restore(layout, processes), "--take-over", "--old-is-down"]
     with suppress(FileNotFoundError):  # the bucket may have other clusters
         text = (layout.brokers[0].data_folder / "meta.properties").read_text(encoding="utf-8")
-        options += [f"--cluster={each}" for each in re.findall(r"^cluster\.id=(.+)", text, re.MULTILINE)]
+        options += [f"--cluster={cluster_id}" for cluster_id in re.findall(r"^cluster\.id=(.+)", text, re.MULTILINE)]
     for spec in layout.nodes:
         shutil.rmtree(spec.data_folder, ignore_errors=True)
     done = subprocess.run(restore_command(url, options), capture_output=True, text=True, check=False)

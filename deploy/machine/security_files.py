@@ -53,7 +53,9 @@ def broker_config(folder: Path) -> dict[str, str]:
 
 
 def registry_config(folder: Path) -> dict[str, str]:
-    """The settings by which the schema registry serves HTTPS, and asks for the logins and rights of the cluster."""
+    """Returns the settings by which the schema registry serves HTTPS, and asks for the logins and rights of the
+    cluster.
+    """
     return {
         "ssl.keystore.location": str(folder / _FOLDER / _BROKERS),
         "security.protocol": "SASL_SSL",
@@ -66,12 +68,12 @@ def registry_config(folder: Path) -> dict[str, str]:
 
 
 def authority_path(folder: Path) -> Path:
-    """The certificate that clients must trust."""
+    """Returns the certificate that clients must trust."""
     return folder / _FOLDER / _AUTHORITY
 
 
 def user_folder(folder: Path, user: str) -> Path:
-    """The folder with the settings of one of the two first users."""
+    """Returns the folder with the settings of one of the two first users."""
     return folder / _FOLDER / user
 
 
@@ -107,7 +109,7 @@ def create_secrets(folder: Path, host: str) -> None:
 
 
 def first_user_options(folder: Path) -> list[str]:
-    """The options for the first start of controllers, which let both users log in."""
+    """Returns the options for the first start of controllers, which let both users log in."""
     return [
         f"--add-scram={mechanism}=[name={user},password-file={user_folder(folder, user) / _PASSWORD}]"
         for user in (ADMIN, APP)

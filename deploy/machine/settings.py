@@ -121,18 +121,18 @@ def sort_settings(
 
     :raises ValueError: `settings` has one that must differ from node to node, or a value cannot be written
     """
-    found = SortedSettings({}, {}, {})
+    sorted_settings = SortedSettings({}, {}, {})
     for name, value in as_texts(settings or {}).items():
         if name in OF_EACH_NODE:
             raise ValueError(f"{name} differs from node to node, and the cluster chooses it; leave it out")
-        _add(found, name, value)
+        _add(sorted_settings, name, value)
         if name in OF_BOTH:
-            found.controllers[name] = value
+            sorted_settings.controllers[name] = value
     for name, value in as_texts(broker_config or {}).items():
-        _add(found, name, value)
+        _add(sorted_settings, name, value)
     for name, value in as_texts(controller_config or {}).items():
-        (found.cluster if name in OF_CLUSTER else found.controllers)[name] = value
-    return found
+        (sorted_settings.cluster if name in OF_CLUSTER else sorted_settings.controllers)[name] = value
+    return sorted_settings
 
 
 def with_bucket(settings: SortedSettings, bucket: bool | str) -> SortedSettings:
@@ -146,8 +146,14 @@ def with_bucket(settings: SortedSettings, bucket: bool | str) -> SortedSettings:
     return settings._replace(brokers={**settings.brokers, BUCKET_URL: bucket})
 
 
-def _add(found: SortedSettings, name: str, value: str) -> None:
-    place = found.cluster if name in OF_CLUSTER else found.controllers if name in OF_CONTROLLERS else found.brokers
+def _add(sorted_settings: SortedSettings, name: str, value: str) -> None:
+    place = (
+        sorted_settings.cluster
+        if name in OF_CLUSTER
+        else sorted_settings.controllers
+        if name in OF_CONTROLLERS
+        else sorted_settings.brokers
+    )
     place[BROKER_SYNONYMS.get(name, name)] = value
 
 
@@ -167,5 +173,5 @@ def _as_text(name: str, value: object) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, list | tuple):
-        return ",".join(_as_text(name, each) for each in value)
+        return ",".join(_as_text(name, element) for element in value)
     return str(int(value)) if isinstance(value, float) and value.is_integer() else str(value)

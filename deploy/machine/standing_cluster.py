@@ -304,7 +304,7 @@ class StandingCluster:
     ) -> None:
         with LAUNCHER.use(), contextlib.ExitStack() as reservations:
             down = [spec for spec in specs if self.processes.state(spec) is ProcessState.DOWN]
-            for node in {each for spec in down for each in self.layout.in_process_of(spec)}:
+            for node in {node for spec in down for node in self.layout.in_process_of(spec)}:
                 for port in node.ports:
                     reservations.callback(PortReservation(node.host, port).close)
             control_process.start(self.layout)
@@ -345,7 +345,7 @@ class StandingCluster:
 
 
 def load_test_cluster(folder: Path, folder_option: str = "") -> StandingCluster:
-    """`folder_option` completes the commands that errors suggest.
+    """Loads the test cluster in the folder. `folder_option` completes the commands that errors suggest.
 
     :raises ClusterStateError: the folder has no cluster of `klamm up --testing`
     """
@@ -366,10 +366,10 @@ def _check_origin(folder: Path, state: Any) -> None:
     if state.get("folder_id") == folder_id(folder):
         return
     keys = ("broker_config", "controller_config", "cluster_config")
-    found = [f"{name}={value}" for key in keys for name, value in state[key].items()]
-    found += [] if state["host"] == ClusterPlan().host else [f"host={state['host']}"]
-    if found := found + links_out_of(folder, _OWN_NAMES):
-        shown = "".join(f"\n  {line!r}" for line in found)
+    settings = [f"{name}={value}" for key in keys for name, value in state[key].items()]
+    settings += [] if state["host"] == ClusterPlan().host else [f"host={state['host']}"]
+    if settings := settings + links_out_of(folder, _OWN_NAMES):
+        shown = "".join(f"\n  {line!r}" for line in settings)
         raise ClusterStateError(
             f"the cluster in {folder} was made in another place, and its nodes would use these with your rights:{shown}"
             f'\nIf you trust them, set "folder_id": "{folder_id(folder)}" in {state_path(folder)}. Otherwise delete '
@@ -393,16 +393,17 @@ def recorded_processes(state: Any, folder: Path) -> dict[str, ProcessIdentity]:
 
     :raises ValueError, KeyError, TypeError, AttributeError: the state has another format
     """
-    found = {
+    processes = {
         name: ProcessIdentity(int(process["pid"]), str(process["start_time"]))
         for name, process in state["processes"].items()
     }
-    return {name: identity for name, identity in found.items() if identity.works_in(folder / name)}
+    return {name: identity for name, identity in processes.items() if identity.works_in(folder / name)}
 
 
 def exists(folder: Path) -> bool:
-    """True if the folder has a cluster. On Windows this is never so, because only programs in WSL can see its
-    processes.
+    """Returns True if the folder has a cluster.
+
+    On Windows this is never so, because only programs in WSL can see its processes.
     """
     return can_run_servers() and state_path(folder).exists()
 
@@ -434,7 +435,7 @@ def no_cluster(folder: Path) -> ClusterStateError:
 
 
 def free_registry_port(layout: ClusterLayout) -> int:
-    """The usual port of a schema registry if it is free, and otherwise another one."""
+    """Returns the usual port of a schema registry if it is free, and otherwise another one."""
     return _free_ports(layout.nodes[0].host, 1, REGISTRY_PORT)[0]
 
 

@@ -89,14 +89,16 @@ class _Wait(ABC, Generic[T]):
             if inspect.iscoroutine(function):
                 function.close()
             raise TypeError(f"{self._NAME} needs a function, such as `lambda: ...`, but got {_SHORT.repr(function)}")
-        self._function, self._timeout_s, self._what = function, timeout_s, what
+        self._function = function
+        self._timeout_s = timeout_s
+        self._what = what
         self._deadline = monotonic() + timeout_s
         self._result: Any = None
         self._failure: Exception | None = None
 
     @abstractmethod
     def _is_over(self) -> bool:
-        """True if the last call has succeeded."""
+        """Returns True if the last call has succeeded."""
 
     def _note_failure(self, failure: AssertionError) -> None:
         self._failure = failure
@@ -115,7 +117,8 @@ class _Wait(ABC, Generic[T]):
                     if inspect.isawaitable(result):
                         runners[:] = runners or [stack.enter_context(self._runner_for(result))]
                         result = runners[0].run(self._awaited(result))
-                    self._result, self._failure = result, None
+                    self._result = result
+                    self._failure = None
                 except AssertionError as failure:
                     self._note_failure(failure)
                 return self._is_over()
@@ -125,7 +128,7 @@ class _Wait(ABC, Generic[T]):
         raise self._error(self._last_seen() + blocked_loop_hint()) from self._failure
 
     async def run_async(self, before_call: Callable[[], None] = lambda: None) -> T:
-        """Like `run`, but other tasks run between the calls."""
+        """Waits like `run`, but lets other tasks run between the calls."""
         __tracebackhide__ = True
         import asyncio
 
@@ -147,7 +150,10 @@ class _Wait(ABC, Generic[T]):
                 await paused.wait()
 
     async def _awaited(self, result: Awaitable[object]) -> object:
-        """:raises WaitTimeoutError: the function hangs"""
+        """Awaits the function's result, until shortly after the deadline.
+
+        :raises WaitTimeoutError: the function hangs
+        """
         import asyncio
 
         limit = asyncio.timeout(None)
@@ -217,7 +223,7 @@ class AssertionWait(_Wait[T]):
 
 @contextlib.contextmanager
 def _call_later(seconds: float, callback: Callable[[], object]) -> Iterator[None]:
-    """Like `loop.call_later`, whose clock freezegun stops."""
+    """Schedules the callback with a thread, because freezegun stops the clock of `loop.call_later`."""
     import asyncio
 
     loop = asyncio.get_running_loop()

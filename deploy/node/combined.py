@@ -65,8 +65,10 @@ class CombinedNode:
         testing: Path | None = None,
         disks: Disks | None = None,
     ) -> None:
-        """`new_quorum` and `first_users` are for the first start of a new quorum, see ControllerServer.
-        `log_dir_lost` and `testing` are those of BrokerServer. `disks` are for simulations.
+        """Creates the node.
+
+        `new_quorum` and `first_users` are for the first start of a new quorum, see ControllerServer. `log_dir_lost` and
+        `testing` are those of BrokerServer. `disks` are for simulations.
         """
         self._config = config
         self._new_quorum = new_quorum

@@ -95,7 +95,7 @@ class CombinedConfig:
         broker = errors.result(lambda: BrokerConfig.from_properties(of_broker, errors))
         errors.check()
         config = cls(controller, broker, tuple(dict.fromkeys((*remarks, *controller.remarks, *broker.remarks))))
-        if controller.metadata_log_dir.resolve() in (each.resolve() for each in broker.log_dirs):
+        if controller.metadata_log_dir.resolve() in (log_dir.resolve() for log_dir in broker.log_dirs):
             raise KafkaConfigurationError(
                 f"metadata.log.dir={controller.metadata_log_dir}: must not be the directory in log.dirs; it can be a "
                 f"subdirectory of it, such as {controller.metadata_log_dir / 'metadata'}"
@@ -105,13 +105,13 @@ class CombinedConfig:
 
 
 def _of(definition: ConfigDefinition, properties: Mapping[str, str], *, for_controller: bool) -> dict[str, str]:
-    found = {name: value for name, value in properties.items() if definition.knows(name)}
-    if "listeners" in found:
-        listeners = [each.strip() for each in found.pop("listeners").split(",")]
-        own = [each for each in listeners if _is_controllers(each) is for_controller]
+    known = {name: value for name, value in properties.items() if definition.knows(name)}
+    if "listeners" in known:
+        listeners = [listener.strip() for listener in known.pop("listeners").split(",")]
+        own = [listener for listener in listeners if _is_controllers(listener) is for_controller]
         if own:
-            found["listeners"] = ",".join(own)
-    return found
+            known["listeners"] = ",".join(own)
+    return known
 
 
 def _is_controllers(listener: str) -> bool:

@@ -89,7 +89,10 @@ class Launcher:
         return False
 
     def _prepare_fork(self, order: LaunchOrder) -> None:
-        """:raises Exception: the node must be started without a launcher"""
+        """Imports the node's program, and checks that forking is safe.
+
+        :raises Exception: the node must be started without a launcher
+        """
         if not self._can_fork:
             raise RuntimeError("this system does not let a process change its arguments")
         import_program(order.command[PROGRAM_AT], testing="--testing" in order.command)

@@ -59,7 +59,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _read_folders(files: Sequence[Path]) -> tuple[Survey, list[ControllerConfig]]:
-    survey, controllers = Survey(), []
+    survey = Survey()
+    controllers = []
     for file in dict.fromkeys(files):
         try:
             broker, controller = load_roles(file)
@@ -78,9 +79,8 @@ def _save(survey: Survey, file: str) -> None:
         print(encode_report(survey), end="")
         return
     write_file_atomically(RealFileSystem(), file, encode_report(survey).encode())
-    print(
-        f"Wrote {file}, with {sum(len(each.logs) for each in survey.brokers)} logs. Keep it secret: it has login keys."
-    )
+    log_count = sum(len(broker.logs) for broker in survey.brokers)
+    print(f"Wrote {file}, with {log_count} logs. Keep it secret: it has login keys.")
 
 
 def _recover(
@@ -90,7 +90,7 @@ def _recover(
     users: Sequence[ScramCredential],
     if_lost: Sequence[ScramCredential],
 ) -> int:
-    voters = sorted(each.node_id for each in controllers)
+    voters = sorted(config.node_id for config in controllers)
     if not voters or len(set(voters)) < len(voters):
         raise RecoveryError(
             "name each controller to recover once with --config. On the machine of a broker alone, use --save-report"
@@ -109,9 +109,9 @@ def _recover(
             raise RecoveryError("nothing was changed. To recover without being asked, add --yes")
         _require_stopped(controllers)
     name = secrets.token_hex(8)
-    write_recovered(plan, [controller_folder(each, DiskFiles()) for each in controllers], name)
+    write_recovered(plan, [controller_folder(config, DiskFiles()) for config in controllers], name)
     print(f"Recovered. The old files are in set-aside-{name} in each controller's folder.")
-    if others := sorted({voter for each in controllers for voter in each.voters} - set(voters)):
+    if others := sorted({voter for config in controllers for voter in config.voters} - set(voters)):
         # In this order: started with their old folders, they would form a second quorum.
         print(
             f"The controllers {', '.join(map(str, others))} have no vote any more. Before you start one of them, run "
@@ -124,17 +124,24 @@ def _recover(
 
 
 def _require_stopped(controllers: Sequence[ControllerConfig]) -> None:
-    """Refuses while brokers run. Brokers that an old quorum keeps serving would never look for the recovered one."""
+    """Refuses while controllers run.
+
+    Brokers that an old quorum keeps serving would never look for the recovered one.
+    """
 
     async def running() -> list[int]:
-        places = {address: each.network for each in controllers for address in (*each.voters.values(), *each.bootstrap)}
+        places = {
+            address: config.network
+            for config in controllers
+            for address in (*config.voters.values(), *config.bootstrap)
+        }
         responses = await asyncio.gather(*(ask(address, network) for address, network in places.items()))
         return sorted({response.controller_id for response in responses if response is not None})
 
-    if found := asyncio.run(running()):
+    if running_ids := asyncio.run(running()):
         raise RecoveryError(
-            f"nothing was changed, because these controllers are running: {', '.join(map(str, found))}. Stop them "
-            "first; in a cluster of `klamm up`, with `klamm down`"
+            f"nothing was changed, because these controllers are running: {', '.join(map(str, running_ids))}. "
+            "Stop them first; in a cluster of `klamm up`, with `klamm down`"
         )
 
 

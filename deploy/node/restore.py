@@ -52,11 +52,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     given = parser.parse_args(arguments)
     try:
         roles = [load_roles(file) for file in dict.fromkeys(given.config)]
-        brokers = [each for each, _ in roles if each is not None]
+        brokers = [config for config, _ in roles if config is not None]
         machine = Machine(
             open_store(_bucket_config(given.url, brokers, given.setting), RealFileSystem()),
-            [(each, RealFileSystem()) for each in brokers],
-            [(each, DiskFiles()) for _, each in roles if each is not None],
+            [(config, RealFileSystem()) for config in brokers],
+            [(config, DiskFiles()) for _, config in roles if config is not None],
             given.testing,
             parse_users(parser, given.add_scram),
         )
@@ -83,12 +83,13 @@ def time(text: str) -> int:
 
 
 def _bucket_config(url: str, brokers: Sequence[BrokerConfig], settings: Sequence[str]) -> BucketConfig:
-    definition, name = ConfigDefinition(keys_of(BucketConfig)), key_of(BucketConfig, "url").name
-    given = {key: value for key, _, value in (each.partition("=") for each in settings) if key in definition.keys}
+    definition = ConfigDefinition(keys_of(BucketConfig))
+    name = key_of(BucketConfig, "url").name
+    given = {key: value for key, _, value in (setting.partition("=") for setting in settings) if key in definition.keys}
     config = build(BucketConfig, definition.resolve(given | {name: url}))
-    for each in brokers:  # they would not find the history of tiered topics
-        if each.bucket.url is None or BucketUrl.parse(each.bucket.url) != BucketUrl.parse(url):
-            raise KafkaConfigurationError(f"broker {each.node_id} needs {name}={url}")
+    for broker_config in brokers:  # they would not find the history of tiered topics
+        if broker_config.bucket.url is None or BucketUrl.parse(broker_config.bucket.url) != BucketUrl.parse(url):
+            raise KafkaConfigurationError(f"broker {broker_config.node_id} needs {name}={url}")
     return brokers[0].bucket if brokers else config
 
 
@@ -122,14 +123,17 @@ def _say_waiting(wait_ms: int) -> None:
 
 
 def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
-    plan, image = restored.plan, restored.image
+    plan = restored.plan
+    image = restored.image
     print(f"Restored the cluster {plan.old_cluster_id} as it was at {shown_time(plan.round.time_ms)}.")
     print(f"Its new id is {plan.cluster_id}. Topics: {len(image.topics)}, partitions: {image.partition_count}.")
     print(f"Open transactions were aborted ({restored.aborted_count} markers). Restart all clients.")
-    left_out = {image.topic_names[TopicId(bytes=each.topic_id)] for each in plan.round.partitions if each.is_left_out}
+    left_out = {
+        image.topic_names[TopicId(bytes=entry.topic_id)] for entry in plan.round.partitions if entry.is_left_out
+    }
     if left_out:
         print(f"These topics lack records (--leave-out or remote.log.copy.disable): {', '.join(sorted(left_out))}")
-    voters = {each for config, _ in machine.controllers for each in config.voters}
+    voters = {voter for config, _ in machine.controllers for voter in config.voters}
     if url and (len(plan.racks) > len(machine.brokers) or not 0 < len(machine.controllers) >= len(voters)):
         print(
             f"Before you start any node, run on the others: klamm restore {url} --config FILE --join={plan.cluster_id}"

@@ -103,10 +103,11 @@ class Machine:
         if not racks:
             raise RecoveryError("name the brokers of the new cluster, with --config or with --broker")
         self._require_empty()
-        cluster_id, tried = cluster_id or await _only_cluster(self.store), set[RoundName]()
+        cluster_id = cluster_id or await _only_cluster(self.store)
+        tried = set[RoundName]()
         while True:  # a cluster that still runs makes new rounds and deletes old ones
             names = round_names(await list_keys(self.store, f"{cluster_id}/{ROUNDS}"))
-            usable = [each for each in names if each not in tried and (at_ms is None or each.time_ms <= at_ms)]
+            usable = [name for name in names if name not in tried and (at_ms is None or name.time_ms <= at_ms)]
             if not usable:
                 wanted = "complete round" + ("" if at_ms is None else f" from {shown_time(at_ms)} or before")
                 way_out = "--leave-out restores all but a damaged topic" if tried else "see --list"
@@ -125,7 +126,9 @@ class Machine:
         """Defaults that only the old brokers' files had become cluster-wide ones, or retention would delete history."""
         image = image_of(state)
         for name, value in sorted(state.topic_defaults.items()):
-            if name not in image.cluster_config() and not any(name in each.topic_defaults for each, _ in self.brokers):
+            if name not in image.cluster_config() and not any(
+                name in config.topic_defaults for config, _ in self.brokers
+            ):
                 state.records.append(config_record(CONFIG_RESOURCE_BROKER, CLUSTER_RESOURCE_NAME, name, value))
         if unknown := sorted(set(left_out) - image.topics.keys()):
             raise RecoveryError(f"the round of {shown_time(state.time_ms)} has no topic {unknown[0]!r} to leave out")
@@ -166,7 +169,8 @@ class Machine:
             )
 
     async def _carry_out(self, plan: RestorePlan, *, is_first: bool) -> Restored:
-        old, secret = image_of(plan.round), secrets.token_bytes(SECRET_BYTES)
+        old = image_of(plan.round)
+        secret = secrets.token_bytes(SECRET_BYTES)
         recovery = plan_restore(old, plan.cluster_id, plan.racks, self.users, secret)
         async with AsyncExitStack() as stack:
             disks: dict[int, LogDirs] = {}
@@ -175,7 +179,7 @@ class Machine:
                 stack.push_async_callback(disks[config.node_id].shutdown, clean=False)
             aborted_count = await self._write_logs(plan.round, old, recovery.state.image, disks)
             stack.pop_all()
-            if not all([await each.shutdown() for each in disks.values()]):
+            if not all([await log_dirs.shutdown() for log_dirs in disks.values()]):
                 raise KafkaStorageError("the logs could not be written to the disk; is it full?")
         if is_first:
             key = f"{plan.cluster_id}/{RESTORED_FROM}{plan.old_cluster_id}"
@@ -188,7 +192,8 @@ class Machine:
         return Restored(plan, recovery.state.image, aborted_count)
 
     def _open(self, config: BrokerConfig, files: FileSystem, cluster_id: str) -> LogDirs:
-        folders, first_id = list(map(str, config.log_dirs)), log_dir_id(cluster_id, config.node_id)
+        folders = list(map(str, config.log_dirs))
+        first_id = log_dir_id(cluster_id, config.node_id)
         for index, folder in enumerate(folders):
             files.make_folder(folder)
             lock = files.lock(f"{folder}/{LOCK}")
@@ -196,7 +201,8 @@ class Machine:
                 _empty_if_begun(files, folder)
                 write_file_atomically(files, f"{folder}/{RESTORING}", b"")
                 files.sync_folder(folder)
-                own_id, shared_id = log_dir_id(cluster_id, config.node_id, index), first_id if index else None
+                own_id = log_dir_id(cluster_id, config.node_id, index)
+                shared_id = first_id if index else None
                 properties = MetaProperties(config.node_id, own_id, cluster_id, self.is_for_tests, shared_id)
                 write_meta_properties(files, folder, properties.encode().encode())
             finally:
@@ -211,11 +217,13 @@ class Machine:
     async def _write_logs(
         self, state: Round, old: MetadataImage, new: MetadataImage, disks: Mapping[int, LogDirs]
     ) -> int:
-        partitions, defaults = {}, {config.node_id: config.topic_defaults for config, _ in self.brokers}
+        partitions = {}
+        defaults = {config.node_id: config.topic_defaults for config, _ in self.brokers}
         for entry in state.partitions:
             topic = new.topics[new.topic_names[TopicId(bytes=entry.topic_id)]]
-            partition, logs = topic.partitions[entry.partition], []
-            for replica in (each for each in partition.replicas if each in disks):
+            partition = topic.partitions[entry.partition]
+            logs = []
+            for replica in (replica for replica in partition.replicas if replica in disks):
                 config = LogConfig.from_topic_config(new.topic_config(topic.name, defaults[replica]))
                 logs.append(disks[replica].create(topic.name, topic.topic_id, entry.partition, config))
             if logs:
@@ -223,21 +231,21 @@ class Machine:
                 partitions[entry.topic_id, entry.partition] = RestoredPartition(entry, record, logs)
         if partitions:
             await write_logs(self.store, state, partitions, LeaderEpoch(new.first_leader_epoch - 1))
-        for manager in (manager for each in disks.values() for manager in each.managers):
+        for manager in (manager for log_dirs in disks.values() for manager in log_dirs.managers):
             manager.logs.noted_high_watermarks.update(
                 {log.topic_partition: log.log_end_offset for log in manager.logs.values()}
             )
-        return sum(each.aborted_count for each in partitions.values())
+        return sum(partition.aborted_count for partition in partitions.values())
 
     def _write_controllers(self, recovery: RecoveryPlan) -> None:
-        folders = [controller_folder(*each) for each in self.controllers]
+        folders = [controller_folder(*controller) for controller in self.controllers]
         voters = {
             node_id: Voter(node_id, b"", *address)
             for config, _ in self.controllers
             for node_id, address in config.voters.items()
             if config.node_id in config.voters
         }
-        voters |= {each.voter.node_id: each.voter for each in folders}
+        voters |= {folder.voter.node_id: folder.voter for folder in folders}
         if folders:
             write_recovered(recovery, folders, secrets.token_hex(8), voters.values())
 
@@ -254,20 +262,20 @@ async def take_over(
     keys = await list_keys(store, "")
     old_id = _origin(keys, cluster_id)
     plan = decode(RestorePlan, key := f"{cluster_id}/{RESTORED_FROM}{old_id}", await store.get(key))
-    last_ms = max((each.time_ms for each in round_names(keys) if each.cluster_id == old_id), default=0)
+    last_ms = max((name.time_ms for name in round_names(keys) if name.cluster_id == old_id), default=0)
     if (wait_ms := min(last_ms + silence_ms - SystemClock().wall_ms(), silence_ms)) > 0:
         on_wait(wait_ms)
         await asyncio.sleep(wait_ms / 1000)
         keys = await list_keys(store, "")
-    if newer := [each for each in round_names(keys) if each.cluster_id == old_id and each.number > plan.newest_number]:
+    if newer := [name for name in round_names(keys) if name.cluster_id == old_id and name.number > plan.newest_number]:
         raise RecoveryError(
             f"the cluster {old_id} has run since the restore, up to {shown_time(newer[-1].time_ms)}, so it was not "
             "taken over. If it is gone for good now, restore it again"
         )
     if owners := {key.partition("/")[0] for key in keys if key.endswith(f"/{OWNS}{old_id}")} - {cluster_id}:
         raise RecoveryError(f"the cluster {min(owners)} has already taken over {old_id}, and needs its objects")
-    for each in (*named_clusters(keys, old_id, OWNS), old_id):
-        await Bucket(store, cluster_id).put(f"{cluster_id}/{OWNS}{each}", b"")
+    for owned_id in (*named_clusters(keys, old_id, OWNS), old_id):
+        await Bucket(store, cluster_id).put(f"{cluster_id}/{OWNS}{owned_id}", b"")
 
 
 async def list_keys(store: Store, prefix: str) -> list[str]:
@@ -276,13 +284,13 @@ async def list_keys(store: Store, prefix: str) -> list[str]:
 
 
 def shown_time(time_ms: int) -> str:
-    """It is rounded up, so that --at finds the round that it was shown for."""
+    """Formats the time of a round. It is rounded up, so that --at finds the round that it was shown for."""
     return datetime.fromtimestamp(-(-time_ms // 1000), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 async def _only_cluster(store: Store) -> str:
     keys = await list_keys(store, "")
-    newest = {each.cluster_id: each for each in round_names(keys)}
+    newest = {name.cluster_id: name for name in round_names(keys)}
     if not newest:
         raise RecoveryError("the bucket has no round of any cluster; check its URL, with the prefix")
     if len(newest) > 1:
@@ -296,11 +304,11 @@ async def _only_cluster(store: Store) -> str:
 
 
 def _origin(keys: Sequence[str], cluster_id: str) -> str:
-    if not (found := named_clusters(keys, cluster_id, RESTORED_FROM)):
+    if not (origins := named_clusters(keys, cluster_id, RESTORED_FROM)):
         raise RecoveryError(
             f"the bucket has no restored cluster {cluster_id}; give the id that the restore has printed"
         )
-    return found[0]
+    return origins[0]
 
 
 def _empty_if_begun(files: FileSystem, folder: str) -> None:

@@ -40,7 +40,8 @@ def show_arguments(arguments: Sequence[str], environment: Mapping[str, str]) -> 
     """
     try:
         libc = ctypes.CDLL(None, use_errno=True)
-        prctl, sbrk = libc.prctl, libc.sbrk
+        prctl = libc.prctl
+        sbrk = libc.sbrk
         with open("/proc/self/stat", encoding="utf-8", errors="replace") as stat:
             fields = [0, 0, 0, *map(_number, stat.read().rpartition(")")[2].split())]  # numbered as in proc(5)
     except (OSError, AttributeError):
@@ -69,7 +70,8 @@ def show_arguments(arguments: Sequence[str], environment: Mapping[str, str]) -> 
         env_end=start + len(shown),
         exe_fd=_SAME_PROGRAM,
     )
-    address, size = ctypes.addressof(new), ctypes.sizeof(new)
+    address = ctypes.addressof(new)
+    size = ctypes.sizeof(new)
     # The end of the heap must be given, too. Memory that is free now keeps the heap from growing between the two calls.
     # If it grew anyway, the kernel would have a wrong end, which the last line notices.
     ctypes.create_string_buffer(_SPARE_BYTES)

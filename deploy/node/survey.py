@@ -60,22 +60,24 @@ def survey_brokers(config: BrokerConfig, file_system: FileSystem) -> Iterator[Br
     :raises LogDirectoryError: one is damaged, or another broker's
     """
     internal = (offsets_topic_config(config.groups), transactions_topic_config(config.transactions))
-    for each in (config, *map(config.of_worker, config.worker_ids)):
-        found = _marked_folders(each, file_system)
-        if not found:
+    for broker in (config, *map(config.of_worker, config.worker_ids)):
+        folders = _marked_folders(broker, file_system)
+        if not folders:
             continue
-        first, present = next(iter(found.values())), {properties.directory_id for properties in found.values()}
-        missing = {path for own in found.values() for sibling, path in own.siblings if sibling not in present}
+        first = next(iter(folders.values()))
+        present = {properties.directory_id for properties in folders.values()}
+        missing = {path for own in folders.values() for sibling, path in own.siblings if sibling not in present}
         for path in sorted(missing):
-            print(f"Warning: the log directory {path} of broker {each.node_id} is missing.", file=sys.stderr)
+            print(f"Warning: the log directory {path} of broker {broker.node_id} is missing.", file=sys.stderr)
         # In this order: a broker that runs has noted a position before it creates the logs for it.
-        copy, logs = read_newest_copy(file_system, found), _survey_logs(file_system, found)
-        positions = filter(None, (read_position(file_system, folder) for folder in found))
+        copy = read_newest_copy(file_system, folders)
+        logs = _survey_logs(file_system, folders)
+        positions = filter(None, (read_position(file_system, folder) for folder in folders))
         position = max(positions, key=lambda position: position.end_offset, default=None)
         is_own = position is not None and position.cluster_id == first.cluster_id
         yield BrokerSurvey(
-            broker_id=each.node_id,
-            worker_of=each.worker_of,
+            broker_id=broker.node_id,
+            worker_of=broker.worker_of,
             cluster_id=first.cluster_id or "",
             log_dir_id=(first.broker_directory_id or first.directory_id).bytes,
             lacks_log_dir=bool(missing),
@@ -91,20 +93,21 @@ def survey_brokers(config: BrokerConfig, file_system: FileSystem) -> Iterator[Br
 
 
 def _marked_folders(config: BrokerConfig, file_system: FileSystem) -> dict[str, MetaProperties]:
-    """The log directories that have data, by path. Those on failed disks are left out, if there are others."""
-    marked, failure = dict[str, MetaProperties](), None
+    """Returns the log directories that have data, by path. Those on failed disks are left out, if there are others."""
+    marked = dict[str, MetaProperties]()
+    failure = None
     for folder in map(str, config.log_dirs):
         try:
-            found = read_meta_properties(file_system, folder)
+            properties = read_meta_properties(file_system, folder)
         except (OSError, DirectoryFailedError) as error:
             failure = error
             continue
-        if found is None or found.properties.cluster_id is None:
+        if properties is None or properties.properties.cluster_id is None:
             continue
-        own = marked[folder] = found.properties
+        own = marked[folder] = properties.properties
         if own.node_id != config.node_id:
             raise LogDirectoryError(f"{folder} has the data of broker {own.node_id}, not of {config.node_id}")
-        if len({each.cluster_id for each in marked.values()}) > 1:
+        if len({properties.cluster_id for properties in marked.values()}) > 1:
             raise LogDirectoryError(f"{folder} has the data of another cluster than {next(iter(marked))}")
     if failure is not None and not marked:
         raise failure
@@ -122,8 +125,9 @@ def _survey_logs(file_system: FileSystem, folders: Iterable[str]) -> list[LogSur
 
 
 def controller_folder(config: ControllerConfig, disk: DurableFiles) -> ControllerFolder:
-    """The folder of a controller. It stays one of the first voters, or one that has joined later."""
-    path, address = config.metadata_log_dir, config.voters.get(config.node_id, config.listen)
+    """Returns the folder of a controller. It stays one of the first voters, or one that has joined later."""
+    path = config.metadata_log_dir
+    address = config.voters.get(config.node_id, config.listen)
     try:
         marker = read_marker(disk, path)
     except DataFolderError:
@@ -149,10 +153,12 @@ def read_report(path: Path) -> Survey:
     """
     with path.open("rb") as file:
         text = file.read(REPORT_BYTES_MAX).decode(errors="replace")
-    survey, parts = Survey(), text.split(_REPORT_BEGIN)[1:] or [""]
+    survey = Survey()
+    parts = text.split(_REPORT_BEGIN)[1:] or [""]
     try:
         for part in parts:
-            decompressor, packed = zlib.decompressobj(), base64.b64decode(part.partition(_REPORT_END)[0])
+            decompressor = zlib.decompressobj()
+            packed = base64.b64decode(part.partition(_REPORT_END)[0])
             survey.MergeFromString(decompressor.decompress(packed, REPORT_BYTES_MAX // len(parts)))
             if not decompressor.eof:  # its checksum is at the end
                 raise ValueError("it is cut off")

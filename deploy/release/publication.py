@@ -31,12 +31,12 @@ _CODE_OR_LINK: Final = re.compile(
 
 
 def read_addresses() -> dict[str, str]:
-    """The table `addresses`. An address that is not known yet is empty."""
+    """Returns the table `addresses`. An address that is not known yet is empty."""
     return dict(tomllib.loads((ROOT / "publication.toml").read_text(encoding="utf-8"))["addresses"])
 
 
 def project_urls(addresses: Mapping[str, str]) -> dict[str, str]:
-    """The links beside the package's page, as far as they are known."""
+    """Returns the links beside the package's page, as far as they are known."""
     urls = {"Documentation": addresses["documentation"]} if addresses["documentation"] else {}
     if repository := addresses["repository"]:
         urls |= {
@@ -48,23 +48,26 @@ def project_urls(addresses: Mapping[str, str]) -> dict[str, str]:
 
 
 def with_absolute_links(readme: str, repository: str, version: str) -> str:
-    """The README for a package page, where relative links are dead. Those of a release lead to the files of its tag."""
+    """Returns the README for a package page, where relative links are dead.
+
+    Those of a release lead to the files of its tag.
+    """
     revision = f"v{version}" if re.fullmatch(_RELEASE, version) else "HEAD"
 
-    def absolute(found: re.Match[str]) -> str:
-        if found["path"] is None:
-            return found[0]
-        view = "raw" if found["opening"].startswith("!") else "blob"
-        return f"{found['opening']}({repository}/{view}/{revision}/{found['path']})"
+    def absolute(match: re.Match[str]) -> str:
+        if match["path"] is None:
+            return match[0]
+        view = "raw" if match["opening"].startswith("!") else "blob"
+        return f"{match['opening']}({repository}/{view}/{revision}/{match['path']})"
 
     return _CODE_OR_LINK.sub(absolute, readme) if repository else readme
 
 
 def release_notes(changelog: str, version: str) -> str:
-    """The changelog's section about a version; empty if there is none."""
+    """Returns the changelog's section about a version; empty if there is none."""
     heading = rf"^## \[?{re.escape(version)}\]? - \d{{4}}-\d\d-\d\d$"
-    found = re.search(rf"{heading}(.*?)(?=^## |\Z)", changelog, re.DOTALL | re.MULTILINE)
-    return found[1].strip() if found else ""
+    section = re.search(rf"{heading}(.*?)(?=^## |\Z)", changelog, re.DOTALL | re.MULTILINE)
+    return section[1].strip() if section else ""
 
 
 def reasons_not_to_release(tag: str, addresses: Mapping[str, str], changelog: str) -> list[str]:
@@ -87,7 +90,8 @@ def main() -> None:
     parser.add_argument("tag")
     parser.add_argument("--notes", action="store_true", help="print the release notes instead")
     arguments = parser.parse_args()
-    addresses, changelog = read_addresses(), (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    addresses = read_addresses()
+    changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
     if reasons := reasons_not_to_release(arguments.tag, addresses, changelog):
         raise SystemExit("\n".join(reasons))
     version = arguments.tag[1:]

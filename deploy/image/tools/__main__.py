@@ -40,7 +40,7 @@ def run(name: str, arguments: Sequence[str]) -> int:
     tool = getattr(importlib.import_module(f".{module}", __package__), function)
     parser = _KafkasParser(prog=name, description=tool.__doc__)
     try:
-        tool(parser, [f"-{each}" if _WITH_ONE_DASH.fullmatch(each) else each for each in arguments])
+        tool(parser, [f"-{word}" if _WITH_ONE_DASH.fullmatch(word) else word for word in arguments])
     except (KafkaError, OSError) as error:
         print(f"{name}: {error}", file=sys.stderr)
         return 2 if isinstance(error, KafkaConfigurationError) else 1

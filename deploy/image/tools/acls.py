@@ -82,8 +82,8 @@ def _add(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: Pa
 
 def _list(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: PatternType) -> None:
     with connect(settings_from(given)) as connection:
-        found = _matching(connection, filters(chosen, pattern_type, ()) or [AccessControlFilter()])
-        _print("Current", [entry for entry in found if not given.principal or entry.principal in given.principal])
+        acls = _matching(connection, filters(chosen, pattern_type, ()) or [AccessControlFilter()])
+        _print("Current", [entry for entry in acls if not given.principal or entry.principal in given.principal])
 
 
 def _remove(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type: PatternType) -> None:
@@ -97,7 +97,7 @@ def _remove(given: argparse.Namespace, chosen: Sequence[Resource], pattern_type:
             print("Are you sure? (y/n)", flush=True)
             if sys.stdin.readline().strip().lower() != "y":
                 raise KafkaError("nothing was removed; confirm with y, or with --force")
-        request = DeleteAclsRequest(filters=tuple(DeleteAclsFilter(**_fields(each)) for each in wanted))
+        request = DeleteAclsRequest(filters=tuple(DeleteAclsFilter(**_fields(acl_filter)) for acl_filter in wanted))
         for result in connection.call(request, DeleteAclsResponse).filter_results:
             check(result)
 
@@ -136,8 +136,8 @@ def _fields(wanted: AccessControlFilter) -> dict[str, Any]:
 
 
 def _matching(connection: Connection, wanted: Iterable[AccessControlFilter]) -> Iterator[AccessControlEntry]:
-    for each in wanted:
-        response = connection.call(DescribeAclsRequest(**_fields(each)), DescribeAclsResponse)
+    for acl_filter in wanted:
+        response = connection.call(DescribeAclsRequest(**_fields(acl_filter)), DescribeAclsResponse)
         check(response)
         for resource in response.resources:
             what = ResourceType(resource.resource_type), PatternType(resource.pattern_type), resource.resource_name
@@ -146,9 +146,9 @@ def _matching(connection: Connection, wanted: Iterable[AccessControlFilter]) -> 
                 yield AccessControlEntry(*what, acl.principal, acl.host, *how)
 
 
-def _print(title: str, found: Iterable[AccessControlEntry]) -> None:
+def _print(title: str, acls: Iterable[AccessControlEntry]) -> None:
     lines: dict[str, list[str]] = {}
-    for entry in dict.fromkeys(found):
+    for entry in dict.fromkeys(acls):
         pattern = f"resourceType={entry.resource_type.name}, name={entry.name}, patternType={entry.pattern_type.name}"
         lines.setdefault(pattern, []).append(
             f"\t(principal={entry.principal}, host={entry.host}, operation={entry.operation.name}, "

@@ -25,7 +25,9 @@ _MECHANISMS: Final = {"SCRAM-SHA-256": i8(1), "SCRAM-SHA-512": i8(2)}
 _CREDENTIAL: Final = re.compile(r"(?:iterations=([0-9]{1,5}),\s*)?password=(.+?)(?:,\s*iterations=([0-9]{1,5}))?")
 _ITERATIONS: Final = 4096
 _TYPES: Final = {"user": "user", "client": "client-id", "ip": "ip"}
-_EXACT, _DEFAULT, _ANY = i8(0), i8(1), i8(2)
+_EXACT = i8(0)
+_DEFAULT = i8(1)
+_ANY = i8(2)
 
 
 def alter(connection: Connection, entity: Mapping[str, str | None], changes: Mapping[str, str | None]) -> None:
@@ -63,7 +65,7 @@ def describe(connection: Connection, entity: Mapping[str, str | None]) -> None:
     check(response)
     for entry in response.entries or ():
         who = ", ".join(_shown(part.entity_type, part.entity_name) for part in entry.entity)
-        print(f"Quota configs for {who} are {', '.join(f'{each.key}={each.value}' for each in entry.values)}")
+        print(f"Quota configs for {who} are {', '.join(f'{quota.key}={quota.value}' for quota in entry.values)}")
     if entity.keys() == {"user"} and entity["user"] != "":
         _describe_passwords(connection, entity["user"])
 
@@ -74,8 +76,8 @@ def _describe_passwords(connection: Connection, user: str | None) -> None:
     names = {number: name for name, number in _MECHANISMS.items()}
     for result in response.results:
         if user in (None, result.user):
-            found = (f"{names[each.mechanism]}=iterations={each.iterations}" for each in result.credential_infos)
-            print(f"SCRAM credential configs for {_shown('user', result.user)} are {', '.join(found)}")
+            credentials = (f"{names[info.mechanism]}=iterations={info.iterations}" for info in result.credential_infos)
+            print(f"SCRAM credential configs for {_shown('user', result.user)} are {', '.join(credentials)}")
 
 
 def _shown(kind: str, name: str | None) -> str:
@@ -88,11 +90,12 @@ def _password_request(user: str, mechanism: str, text: str | None) -> scram.Alte
     if text is None:
         deletion = scram.ScramCredentialDeletion(name=user, mechanism=number)
         return scram.AlterUserScramCredentialsRequest(deletions=(deletion,), upsertions=())
-    found = _CREDENTIAL.fullmatch(text)
-    if found is None:
+    match = _CREDENTIAL.fullmatch(text)
+    if match is None:
         raise KafkaConfigurationError(f"write {mechanism}=[password=...], or {mechanism}=[iterations=N,password=...]")
-    iterations, salt = int(found[1] or found[3] or 0) or _ITERATIONS, new_salt()
-    salted = hashlib.pbkdf2_hmac(f"sha{mechanism[-3:]}", found[2].encode(), salt, iterations)
+    iterations = int(match[1] or match[3] or 0) or _ITERATIONS
+    salt = new_salt()
+    salted = hashlib.pbkdf2_hmac(f"sha{mechanism[-3:]}", match[2].encode(), salt, iterations)
     upsertion = scram.ScramCredentialUpsertion(
         name=user, mechanism=number, iterations=i32(iterations), salt=salt, salted_password=salted
     )

@@ -36,7 +36,7 @@ def api_versions(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> N
     """Print the requests that each broker serves."""
     add_connection_options(parser)
     with connect(settings_from(parser.parse_args(arguments)), wait_ms=_API_VERSIONS_WAIT_MS) as connection:
-        for broker in sorted(connection.cluster.brokers, key=lambda each: each.node_id):
+        for broker in sorted(connection.cluster.brokers, key=lambda broker: broker.node_id):
             print(f"{broker.host}:{broker.port} (id: {broker.node_id} rack: {broker.rack or 'null'}) -> ", end="")
             try:
                 with connection.to_broker(broker.node_id) as own:
@@ -63,8 +63,8 @@ def metadata_quorum(parser: argparse.ArgumentParser, arguments: Sequence[str]) -
         ("LeaderId", state.leader_id),
         ("LeaderEpoch", state.leader_epoch),
         ("HighWatermark", state.high_watermark),
-        ("CurrentVoters", f"[{','.join(str(each.replica_id) for each in state.current_voters)}]"),
-        ("CurrentObservers", f"[{','.join(str(each.replica_id) for each in state.observers)}]"),
+        ("CurrentVoters", f"[{','.join(str(voter.replica_id) for voter in state.current_voters)}]"),
+        ("CurrentObservers", f"[{','.join(str(observer.replica_id) for observer in state.observers)}]"),
     ):
         print(f"{name + ':':24}{value}")
 

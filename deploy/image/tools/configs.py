@@ -32,7 +32,8 @@ _SOURCES: Final = (
     *("STATIC_BROKER_CONFIG", "DEFAULT_CONFIG", "DYNAMIC_BROKER_LOGGER_CONFIG", "DYNAMIC_CLIENT_METRICS_CONFIG"),
     "DYNAMIC_GROUP_CONFIG",
 )
-_SET, _DELETE = i8(0), i8(1)
+_SET = i8(0)
+_DELETE = i8(1)
 _OUTSIDE_OF_BRACKETS: Final = re.compile(r"(?:\[[^\]]*\]|[^,])+")
 
 
@@ -40,7 +41,8 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     """Show and change settings, passwords and quotas."""
     _add_options(parser)
     given = parser.parse_args(arguments)
-    entity, changes = _entity(parser, given), _changes(given)
+    entity = _entity(parser, given)
+    changes = _changes(given)
     if given.alter and (None in entity.values() or not changes):
         parser.error("--alter needs --entity-name or --entity-default, and --add-config or --delete-config")
     if given.alter and given.zookeeper and not given.bootstrap_server and entity.keys() == {"user"}:
@@ -58,18 +60,20 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
                 client_configs.describe(connection, entity)
             return
         ((kind, name),) = entity.items()
-        for each in _all_names(connection, kind) if name is None else [name]:
+        for entity_name in _all_names(connection, kind) if name is None else [name]:
             if given.alter:
-                _alter(connection, kind, each, changes)
+                _alter(connection, kind, entity_name, changes)
             else:
-                _describe(connection, kind, each, everything=given.all)
+                _describe(connection, kind, entity_name, everything=given.all)
 
 
 def changed_settings(connection: Connection, topics: Sequence[str]) -> dict[str, str]:
-    """For each topic, the settings that do not have their defaults: `a=1,b=2`."""
+    """Returns each topic's settings that differ from their defaults, as `a=1,b=2`."""
     return {
         result.resource_name: ",".join(
-            f"{each.name}={each.value}" for each in result.configs if _SOURCES[each.config_source] != "DEFAULT_CONFIG"
+            f"{entry.name}={entry.value}"
+            for entry in result.configs
+            if _SOURCES[entry.config_source] != "DEFAULT_CONFIG"
         )
         for result in _read(connection, "topic", topics)
     }
@@ -103,7 +107,7 @@ def _entity(parser: argparse.ArgumentParser, given: argparse.Namespace) -> Entit
 
 
 def _changes(given: argparse.Namespace) -> dict[str, str | None]:
-    """The new value of each key; None removes it."""
+    """Returns the new value of each key; None removes it."""
     added = pairs(part for text in given.add_config for part in _OUTSIDE_OF_BRACKETS.findall(text))
     return {
         **(parse_properties(given.add_config_file.read_text("utf-8")) if given.add_config_file else {}),
@@ -118,7 +122,7 @@ def _all_names(connection: Connection, kind: str) -> list[str]:
     request = ListConfigResourcesRequest(resource_types=(i8(_RESOURCES[kind]),))
     response = connection.call(request, ListConfigResourcesResponse)
     check(response)
-    return sorted(each.resource_name for each in response.config_resources) + ([""] if kind == "broker" else [])
+    return sorted(resource.resource_name for resource in response.config_resources) + ([""] if kind == "broker" else [])
 
 
 @contextmanager
@@ -150,10 +154,13 @@ def _describe(connection: Connection, kind: str, name: str, *, everything: bool)
     which = "All" if everything else "Dynamic"
     print(f"{which} configs for {kind} {name} are:" if name else f"Default configs for {kind}s in the cluster are:")
     own_source = f"DYNAMIC_{'' if name else 'DEFAULT_'}{kind.upper().replace('-', '_')}_CONFIG"
-    for entry in sorted(result.configs, key=lambda each: each.name):
+    for entry in sorted(result.configs, key=lambda entry: entry.name):
         if everything or _SOURCES[entry.config_source] == own_source:
-            synonyms = ", ".join(f"{_SOURCES[each.source]}:{each.name}={each.value}" for each in entry.synonyms)
-            value, sensitive = "null" if entry.value is None else entry.value, str(entry.is_sensitive).lower()
+            synonyms = ", ".join(
+                f"{_SOURCES[synonym.source]}:{synonym.name}={synonym.value}" for synonym in entry.synonyms
+            )
+            value = "null" if entry.value is None else entry.value
+            sensitive = str(entry.is_sensitive).lower()
             print(f"  {entry.name}={value} sensitive={sensitive} synonyms={{{synonyms}}}")
 
 

@@ -39,7 +39,8 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     given = parser.parse_args(arguments)
     if (given.offset is not None and given.partition is None) or (given.partition is not None and given.include):
         parser.error("--offset needs --partition, and that needs --topic")
-    settings, printing = settings_from(given, pairs(given.command_property)), pairs(given.formatter_property)
+    settings = settings_from(given, pairs(given.command_property))
+    printing = pairs(given.formatter_property)
     classes = [*given.classes, *(value for key, value in printing.items() if key.endswith(".deserializer"))]
     if not all(name.endswith(_DESERIALIZERS) for name in classes):
         raise KafkaConfigurationError(f"the only deserializers are {' and '.join(_DESERIALIZERS)}")
@@ -51,7 +52,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
 
 
 def format_record(record: aiokafka.ConsumerRecord, printing: Mapping[str, str]) -> bytes:
-    """A record as Kafka's DefaultMessageFormatter prints it with these properties."""
+    """Returns a record as Kafka's DefaultMessageFormatter prints it with these properties."""
 
     def text(name: str, default: str) -> bytes:
         return printing.get(name, default).encode()

@@ -37,7 +37,8 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
     for name in _TUNING:
         parser.add_argument(f"--{name}", type=int, help="has no effect")
     given = parser.parse_args(arguments)
-    settings, reading = settings_from(given, pairs(given.command_property)), pairs(given.reader_property)
+    settings = settings_from(given, pairs(given.command_property))
+    reading = pairs(given.reader_property)
     with connect(settings), asyncio.Runner() as runner:
         producer = runner.run(_producer(settings, given))
         try:
@@ -52,7 +53,7 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
 
 
 def parse_line(line: bytes, reading: Mapping[str, str]) -> dict[str, Any]:
-    """The headers, key and value in a line, as Kafka's LineMessageReader finds them with these properties.
+    """Returns the headers, key and value in a line, as Kafka's LineMessageReader finds them with these properties.
 
     :raises KafkaError: a separator is missing
     """
@@ -69,14 +70,15 @@ def parse_line(line: bytes, reading: Mapping[str, str]) -> dict[str, Any]:
     def unless_null(content: bytes | None) -> bytes | None:
         return None if "null.marker" in reading and content == text("null.marker", "") else content
 
-    headers, key = None, None
+    headers = None
+    key = None
     if reading.get("parse.headers", "").lower() == "true":
         headers, line = cut(line, "headers.delimiter", "\t")
     if reading.get("parse.key", "").lower() == "true":
         key, line = cut(line, "key.separator", "\t")
     parts = headers.split(text("headers.separator", ",")) if headers and unless_null(headers) else []
-    found = (cut(part, "headers.key.separator", ":") for part in parts)
-    named = [((name or b"").decode(errors="replace"), unless_null(value)) for name, value in found]
+    header_pairs = (cut(part, "headers.key.separator", ":") for part in parts)
+    named = [((name or b"").decode(errors="replace"), unless_null(value)) for name, value in header_pairs]
     return {"headers": named, "key": unless_null(key), "value": unless_null(line)}
 
 

@@ -39,13 +39,13 @@ def pairs(texts: Iterable[str]) -> dict[str, str]:
 
     :raises KafkaConfigurationError: one has another form
     """
-    found = {}
+    values = {}
     for text in texts:
         key, equals, value = text.partition("=")
         if not equals:  # the text may be a part of a password
             raise KafkaConfigurationError("each property or setting must have the form KEY=VALUE")
-        found[key.strip()] = value
-    return found
+        values[key.strip()] = value
+    return values
 
 
 def _own_node() -> str | None:

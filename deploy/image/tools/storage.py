@@ -42,7 +42,10 @@ def main(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> None:
 
 
 def note_passwords(user: str, changes: Mapping[str, str | None]) -> bool:
-    """For `kafka-configs --zookeeper`. Returns False unless this container is about to start a broker."""
+    """Notes the passwords that `kafka-configs --zookeeper` sets.
+
+    Returns False unless this container is about to start a broker.
+    """
     is_before_start = any(map(_OF_A_BROKER.fullmatch, os.environ)) and not run_folder.read(run_folder.NODE_FILE)
     if not is_before_start or not all(text and key.startswith("SCRAM") for key, text in changes.items()):
         return False

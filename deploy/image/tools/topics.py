@@ -65,7 +65,7 @@ def create_first_topics(topics: Sequence[FirstTopic], server: str | None) -> Non
 
     It waits for the brokers that they need.
     """
-    for name, partitions, replicas, policy in sorted(topics, key=lambda each: each.replicas):
+    for name, partitions, replicas, policy in sorted(topics, key=lambda topic: topic.replicas):
         shape = {"partitions": i32(partitions), "replication_factor": i16(replicas), "replica_assignment": ()}
         config = [f"cleanup.policy={policy}"] if policy else []
         try:
@@ -80,7 +80,7 @@ def create_first_topics(topics: Sequence[FirstTopic], server: str | None) -> Non
 def _assignment(text: str) -> tuple[creation.CreatableReplicaAssignment, ...]:
     return tuple(
         creation.CreatableReplicaAssignment(
-            partition_index=i32(index), broker_ids=tuple(BrokerId(int(each)) for each in replicas.split(":"))
+            partition_index=i32(index), broker_ids=tuple(BrokerId(int(broker_id)) for broker_id in replicas.split(":"))
         )
         for index, replicas in enumerate(text.split(","))
     )
@@ -117,7 +117,7 @@ def _describe(connection: Connection, given: argparse.Namespace) -> None:
                 f"Topic: {topic.name}\tTopicId: {topic_id}\tPartitionCount: {len(topic.partitions)}\t"
                 f"ReplicationFactor: {len(topic.partitions[0].replica_nodes)}\tConfigs: {settings[str(topic.name)]}"
             )
-        for partition in sorted(topic.partitions, key=lambda each: each.partition_index):
+        for partition in sorted(topic.partitions, key=lambda partition: partition.partition_index):
             if shows_all or _is_wanted(partition, given):
                 replicas, isr = (",".join(map(str, ids)) for ids in (partition.replica_nodes, partition.isr_nodes))
                 print(
@@ -147,8 +147,8 @@ def _alter(connection: Connection, given: argparse.Namespace) -> None:
 
 def _delete(connection: Connection, given: argparse.Namespace) -> None:
     # A pattern such as .* must not delete internal topics, which hold the offsets of all groups.
-    found = _chosen(connection, given)
-    names = tuple(TopicName(topic.name) for topic in found if not topic.is_internal or topic.name in given.topic)
+    topics = _chosen(connection, given)
+    names = tuple(TopicName(topic.name) for topic in topics if not topic.is_internal or topic.name in given.topic)
     request = DeleteTopicsRequest(topic_names=names, timeout=_TIMEOUT)
     for result in connection.call(request, DeleteTopicsResponse).responses if names else ():
         check(result, result.name)
@@ -157,20 +157,20 @@ def _delete(connection: Connection, given: argparse.Namespace) -> None:
 def _chosen(
     connection: Connection, given: argparse.Namespace, *, may_be_none: bool = False
 ) -> list[MetadataResponseTopic]:
-    """The topics that --topic matches, by default all. As in Kafka, a comma means "or"."""
-    text = ",".join(each.strip("'\" ") for each in given.topic)
+    """Returns the topics that --topic matches, by default all. As in Kafka, a comma means "or"."""
+    text = ",".join(text.strip("'\" ") for text in given.topic)
     try:
         pattern = re.compile(text.replace(",", "|") if given.topic else ".*")
     except re.error as error:
         raise KafkaConfigurationError(f"--topic {text}: {error}") from None
-    found = [
+    topics = [
         topic
         for topic in connection.metadata(every_topic=True).topics
         if pattern.fullmatch(str(topic.name)) and not (given.exclude_internal and topic.is_internal)
     ]
-    if given.topic and not (found or given.if_exists or may_be_none):
+    if given.topic and not (topics or given.if_exists or may_be_none):
         raise UnknownTopicOrPartitionError(f"Topic '{text}' does not exist")
-    return sorted(found, key=lambda topic: str(topic.name))
+    return sorted(topics, key=lambda topic: str(topic.name))
 
 
 def _partitions(text: str) -> i32:

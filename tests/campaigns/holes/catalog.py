@@ -381,7 +381,7 @@ OF_KLAMM: Final = (
     without_check(
         "test_a_folder_that_others_can_change_is_refused",
         "deploy/machine/folder_trust.py",
-        "found.st_uid != os.geteuid() or is_shared",
+        "status.st_uid != os.geteuid() or is_shared",
     ),
     Hole(
         "test_settings_that_came_with_a_project_are_shown_and_not_used",
@@ -392,8 +392,8 @@ OF_KLAMM: Final = (
     Hole(
         "test_links_that_came_with_a_project_are_not_followed",
         _STANDING,
-        "found + links_out_of(folder, _OWN_NAMES)",
-        "found",
+        "settings + links_out_of(folder, _OWN_NAMES)",
+        "settings",
     ),
     Hole(
         "test_bitnamis_known_password_needs_a_switch",
