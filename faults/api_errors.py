@@ -222,6 +222,6 @@ _NEWER_ERRORS: Final[Mapping[str, tuple[Mapping[str, int], str | None]]] = {
 
 
 def error_in_version(error: str, api: str, version: int | None) -> str | None:
-    """The error as Kafka gives it in this version of the API, or None if it never does. gRPC has no version."""
+    """Returns the error as Kafka gives it in this version of the API, or None if it never does. gRPC has no version."""
     first_versions, older = _NEWER_ERRORS.get(error, ({}, None))
     return error if version is None or version >= first_versions.get(api, 0) else older

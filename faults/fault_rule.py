@@ -72,7 +72,7 @@ class Selector:
         return self.api in REGISTRY_APIS or self.subject is not None
 
     def matches(self, request: SeenRequest) -> bool:
-        """True if the request matches the filters. `nth`, `times` and `rate` are not considered."""
+        """Returns True if the request matches the filters. `nth`, `times` and `rate` are not considered."""
         return (
             self.api in (None, request.api)
             and self.broker in (None, request.broker)
@@ -83,13 +83,14 @@ class Selector:
             and self.transactional_id in (None, request.transactional_id)
             and (
                 (self.topic is None and self.partition is None)
-                or any(self.selects(each.topic, each.partition) for each in request.partitions)
+                or any(self.selects(partition.topic, partition.partition) for partition in request.partitions)
             )
         )
 
     def selects(self, topic: str | None, partition: int | None) -> bool:
-        """True if the fault is aimed at this part of a request. A part that names only a topic covers all its
-        partitions.
+        """Returns True if the fault is aimed at this part of a request.
+
+        A part that names only a topic covers all its partitions.
         """
         return self.topic in (None, topic) and (partition is None or self.partition in (None, partition))
 
@@ -134,7 +135,10 @@ class Action:
         return self.kind in ("delay", "throttle")
 
     def hits_response(self, api: str) -> bool:
-        """True if the broker does the work before this happens. A refused fetch has no work that could be done."""
+        """Returns True if the broker does the work before this happens.
+
+        A refused fetch has no work that could be done.
+        """
         if self.kind == "error" and api == "Fetch":
             return False
         return self.after_work or self.kind in ("lose_response", "no_response", "throttle")
@@ -174,11 +178,11 @@ class FaultRule:
         return self.action.whole_response or self.action.error in REQUEST_ERRORS
 
     def fails(self, topic: str | None, partition: int | None) -> bool:
-        """For `error`: True if this part of a request gets it."""
+        """Returns for `error`: True if this part of a request gets it."""
         return self.fails_whole_response or self.selector.selects(topic, partition)
 
     def as_code(self) -> str:
-        """The line that adds this fault in a test, such as `klamm.on("Produce", nth=2).lose_response()`."""
+        """Returns the line that adds this fault in a test, such as `klamm.on("Produce", nth=2).lose_response()`."""
         if self.selector.api == BUCKET and self.action.kind in BUCKET_FAULTS:
             argument = self.selector.topic or self.action.seconds
             return f"klamm.bucket.{BUCKET_FAULTS[self.action.kind]}({_literal(argument) if argument else ''})"
@@ -186,9 +190,9 @@ class FaultRule:
 
 
 def _arguments(value: Selector | Action, positional: tuple[str, ...], without: str = "") -> str:
-    """The fields that differ from their defaults, as the arguments of a call."""
+    """Returns the fields that differ from their defaults, as the arguments of a call."""
     changed = {
-        each.name: getattr(value, each.name) for each in fields(value) if getattr(value, each.name) != each.default
+        field.name: getattr(value, field.name) for field in fields(value) if getattr(value, field.name) != field.default
     }
     changed.pop(without, None)
     first = [_literal(changed.pop(name)) for name in positional if name in changed]

@@ -32,8 +32,8 @@ FINISH_CREATIONS: Final = "finish_creations"
 """Waits for the topics that are being created on first use."""
 CLOSED_CONNECTIONS: Final = "closed_connections"
 
-_REQUEST_FIELDS: Final = tuple(each.name for each in fields(SeenRequest))
-_PARTITION_FIELDS: Final = tuple(each.name for each in fields(SeenPartition))
+_REQUEST_FIELDS: Final = tuple(field.name for field in fields(SeenRequest))
+_PARTITION_FIELDS: Final = tuple(field.name for field in fields(SeenPartition))
 _VALUES: Final = {SeenRequest: attrgetter(*_REQUEST_FIELDS), SeenPartition: attrgetter(*_PARTITION_FIELDS)}
 
 
@@ -65,7 +65,8 @@ def request_of(values: list[Any]) -> SeenRequest:
 
 def _partition_of(values: list[Any]) -> SeenPartition:
     given = dict(zip(_PARTITION_FIELDS, values, strict=True))
-    given["record_hashes"], given["key_hashes"] = tuple(given["record_hashes"]), tuple(given["key_hashes"])
+    given["record_hashes"] = tuple(given["record_hashes"])
+    given["key_hashes"] = tuple(given["key_hashes"])
     given["acknowledged"] = tuple(map(tuple, given["acknowledged"]))
     return SeenPartition(**given)
 

@@ -33,17 +33,17 @@ def registry_api_of(method: str, path: str) -> tuple[str, str | None] | None:
     """Returns the API name and the subject of a request. Other requests, such as those for metrics, give None."""
     line = f"{method} {re.sub('^/contexts/[^/]+(?=/.)', '', path).rstrip('/')}"
     for api, pattern in REGISTRY_APIS.items():
-        if found := re.fullmatch(pattern, line):
-            return api, found.groupdict().get("subject")
+        if match := re.fullmatch(pattern, line):
+            return api, match.groupdict().get("subject")
     return None
 
 
 def topic_of(subject: str) -> str | None:
-    """The topic whose keys or values a subject describes, going by its name."""
-    found = re.fullmatch(r"(?::\.[^:]*:)?(.+)-(?:key|value)", subject)
-    return found[1] if found else None
+    """Returns the topic whose keys or values a subject describes, going by its name."""
+    match = re.fullmatch(r"(?::\.[^:]*:)?(.+)-(?:key|value)", subject)
+    return match[1] if match else None
 
 
 def status_of(error: str) -> int | None:
-    """The HTTP status of "503", or of a registry's error code such as "40901". None if it is neither."""
+    """Returns the HTTP status of "503", or of a registry's error code such as "40901". None if it is neither."""
     return int(error[:3]) if re.fullmatch("[45][0-9]{2}([0-9]{2})?", error) else None

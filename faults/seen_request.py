@@ -129,7 +129,7 @@ class SeenRequest:
         if self.error or self.fault:
             return False
         if self.api in ("Fetch", "ShareFetch"):
-            return not any(each.records or each.acknowledged for each in self.partitions)
+            return not any(partition.records or partition.acknowledged for partition in self.partitions)
         if self.api in ("ConsumerGroupHeartbeat", "ShareGroupHeartbeat", "StreamsGroupHeartbeat"):
             return self.membership is None
         return self.api in _ROUTINE_APIS

@@ -92,8 +92,8 @@ __all__ = [
 def __getattr__(name: str) -> Any:
     for module, names in _LAZY.items():
         if name in names.split():
-            found = globals()[name] = getattr(import_module(module, __name__), name)
-            return found
+            exported = globals()[name] = getattr(import_module(module, __name__), name)
+            return exported
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

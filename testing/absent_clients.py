@@ -26,7 +26,7 @@ def absent_members(
     last_states = {(group, member): state for _, group, member, state in requests}
     absent: dict[Member, str] = {}
     unknown: list[Member] = []
-    for group, member, quiet_ms, is_connected in (each for look in looks for each in look["coordinated"]):
+    for group, member, quiet_ms, is_connected in (row for look in looks for row in look["coordinated"]):
         state = last_states.get((group, member), "moved")
         if state == "moved" and is_connected is None and quiet_ms < quiet_ms_max:
             unknown.append((group, member))
@@ -38,11 +38,11 @@ def absent_members(
 
 
 def closed_producers(looks: Collection[Mapping[str, Any]]) -> list[str]:
-    """The transactional ids whose producers have closed the connections of their last requests to all brokers.
+    """Returns the transactional ids whose producers have closed the connections of their last requests to all brokers.
 
     An earlier producer with the same id does not count, even if it is still connected to another broker.
     """
-    reports = sorted(each for look in looks for each in look["producers"])
+    reports = sorted(row for look in looks for row in look["producers"])
     starts = {name: started for name, started, _, _ in reports}  # the latest one wins
     states = [(name, state) for name, _, began, state in reports if began >= starts[name]]
     is_open = {name for name, state in states if state in ("alive", "held")}

@@ -50,7 +50,7 @@ class Assertions:
         self._check_counts(*self._sides(sources, results, None, identities), may_repeat=False)
 
     def assert_at_least_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
-        """Like `assert_exactly_once`, but a source may have several results."""
+        """Asserts the same as `assert_exactly_once`, except that a source may have several results."""
         __tracebackhide__ = True
         self._check_counts(*self._sides(sources, results, None, identities), may_repeat=True)
 
@@ -113,14 +113,14 @@ def _side(
     *,
     is_complete: bool = False,
 ) -> Side:
-    """With `is_complete`, a topic must still have its first records."""
+    """Reads a topic or list into one side of a check. With `is_complete`, a topic must still have its first records."""
     __tracebackhide__ = True
     if isinstance(items, str | Topic | AsyncTopic):
         topic = default = items if isinstance(items, str) else items.name
-        if (found := wait_for(lambda: described(client, topic), "a broker")) is None:
+        if (description := wait_for(lambda: described(client, topic), "a broker")) is None:
             raise DeliveryError(f"there is no topic {topic!r}", "lost")
         items = Topic(client, topic).records()
-        for partition in (TopicPartition(topic, each.partition) for each in found.partitions if is_complete):
+        for partition in (TopicPartition(topic, info.partition) for info in description.partitions if is_complete):
             if wait_for(partial(client.bounds, partition), f"the leader of {partition}").log_start_offset:
                 raise DeliveryError(
                     f"records of {partition} were deleted, so their loss would not show; "
@@ -128,29 +128,32 @@ def _side(
                 )
     elif isinstance(items, bytes | Mapping) or not isinstance(items, Iterable):
         raise TypeError(f"the {default} must be a topic, its name or a list, not {type(items).__name__}")
-    return Side(name or default, [_item(each, identity or _content, by) for each in items])
+    return Side(name or default, [_item(element, identity or _content, by) for element in items])
 
 
-def _item(each: Any, identity: Reader, by: Reader | None) -> Item:
-    partition, offset = (each.partition, each.offset) if isinstance(each, Record) else (None, None)
-    return Item(identity(each), partition, offset, None if by is None else by(each))
+def _item(element: Any, identity: Reader, by: Reader | None) -> Item:
+    partition, offset = (element.partition, element.offset) if isinstance(element, Record) else (None, None)
+    return Item(identity(element), partition, offset, None if by is None else by(element))
 
 
-def _identity_or_self(identity: Reader, each: Any) -> Any:
-    """The result of a bad record may have no identity. It is then unexpected, and the others are still checked."""
+def _identity_or_self(identity: Reader, element: Any) -> Any:
+    """Returns the identity of a result, or its `repr` if it has none, as can happen after a bad record.
+
+    It is then unexpected, and the others are still checked.
+    """
     try:
-        return identity(each)
+        return identity(element)
     except (LookupError, ValueError, TypeError, AttributeError):
-        return repr(each)
+        return repr(element)
 
 
-def _content(each: Any) -> Any:
+def _content(element: Any) -> Any:
     """Returns a record's value in the form in which `Topic.seed` would have received it."""
-    if not isinstance(each, Record):
-        return each
+    if not isinstance(element, Record):
+        return element
     for form in ("json", "text"):
         try:
-            return getattr(each, form)
+            return getattr(element, form)
         except ValueError:
             continue
-    return each.value
+    return element.value

@@ -31,7 +31,10 @@ class AttachedCluster(LocalCluster):
     """
 
     def __init__(self, folder: str | Path, folder_option: str = "") -> None:
-        """:raises ClusterStateError: the folder has no test cluster, or it is not running"""
+        """Connects to the test cluster in a folder.
+
+        :raises ClusterStateError: the folder has no test cluster, or it is not running
+        """
         self._known_layout = load_test_cluster(Path(folder), folder_option).layout
         self._control = RemoteControl(self._known_layout, folder_option)
         self._control.ended_count()  # fails if the cluster is down
@@ -68,7 +71,10 @@ class AttachedCluster(LocalCluster):
             await_unfenced(spec, self.observer, deadline=monotonic() + timeout_s)
 
     def stop(self, *, timeout_s: float = STOP_SECONDS_MAX) -> None:
-        """Does what `klamm down` does. :raises ClusterStateError: a node did not stop in time and was killed"""
+        """Does what `klamm down` does.
+
+        :raises ClusterStateError: a node did not stop in time and was killed
+        """
         self._forget_connections()
         with lock(self.data_folder):
             killed = StandingCluster.load(self.data_folder).stop(timeout_s=timeout_s, on_progress=lambda _: None)

@@ -36,6 +36,6 @@ class BadRecord:
             )
 
     def as_code(self) -> str:
-        """The line that adds it in a test."""
+        """Returns the line that adds it in a test."""
         topic = "None" if self.topic is None else f'"{self.topic}"'
         return f'klamm.bad_record({topic}, "{self.kind}")'

@@ -53,12 +53,18 @@ class Bucket(Generic[Added]):
         return self._add(FaultRule(Selector(api=BUCKET, topic=topic, times=None), Action(kind="error")))
 
     def lose_response(self) -> Added:
-        """The next object of a partition is stored, but its broker gets an error. The test fails if none is put."""
+        """Lets the bucket store the next object of a partition, but gives its broker an error.
+
+        The test fails if none is put.
+        """
         return self._add(FaultRule(Selector(api=BUCKET), Action(kind="lose_response")))
 
 
 def bucket_url(cluster: LocalCluster) -> str:
-    """:raises ClusterStateError: the cluster has no bucket"""
+    """Returns the URL of the cluster's bucket.
+
+    :raises ClusterStateError: the cluster has no bucket
+    """
     __tracebackhide__ = True
     if cluster.bucket_url is None:
         raise ClusterStateError(

@@ -69,7 +69,9 @@ def clean(client: KitClient, baseline: Baseline) -> None:
 
 
 def user_topics(client: KitClient) -> list[TopicInfo]:
-    """All topics but those of the brokers, such as __consumer_offsets, and that of the cluster's schema registry."""
+    """Returns all topics but those of the brokers, such as __consumer_offsets, and that of the cluster's schema
+    registry.
+    """
     topics = client.admin.describe_topics()
     # Checked each time, because the registry may have started since.
     of_registry = SCHEMAS_TOPIC if client.cluster.layout.registries else None
@@ -77,7 +79,7 @@ def user_topics(client: KitClient) -> list[TopicInfo]:
 
 
 def group_ids(admin: Admin) -> set[str]:
-    """The names of all groups."""
+    """Returns the names of all groups."""
     return {group.group_id for group in admin.list_consumer_groups(complete=True)}
 
 
@@ -97,7 +99,9 @@ def shapes(admin: Admin, topics: Collection[TopicInfo]) -> dict[str, NewTopic]:
 
 
 def _abort_transactions(client: KitClient) -> object:
-    client.admin.fence_producers(each.transactional_id for each in client.admin.list_transactions(("Ongoing",)))
+    client.admin.fence_producers(
+        transaction.transactional_id for transaction in client.admin.list_transactions(("Ongoing",))
+    )
     return client.look_for_markers()
 
 
@@ -120,7 +124,10 @@ def _delete_group(admin: Admin, name: str) -> bool:
 
 def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
     """Deletes and recreates topics to match the baseline. Returns False if there was nothing to do."""
-    admin, kept, empty, topics = client.admin, baseline.kept[-1].topics, baseline.empty_topics, user_topics(client)
+    admin = client.admin
+    kept = baseline.kept[-1].topics
+    empty = baseline.empty_topics
+    topics = user_topics(client)
     # An inbox and a ladder are bound to the id of their topic, so they are set up again with it.
     lasting = {name for name, topic in empty.items() if BINDING in topic.topic_configs}
     lasting |= {topic.name for topic in topics if topic.name in kept and topic.delays_for}
@@ -147,10 +154,10 @@ def _restore_topics(client: KitClient, baseline: Baseline) -> bool:
 
 def _unused(client: KitClient, topics: Collection[TopicInfo], wanted: Mapping[str, NewTopic]) -> set[str]:
     """Returns the topics that need not be recreated, because they are still empty and unchanged."""
-    found = shapes(client.admin, topics)
+    present = shapes(client.admin, topics)
     return {
         topic.name
         for topic in topics
-        if found[topic.name] == wanted[topic.name]
+        if present[topic.name] == wanted[topic.name]
         and not any(client.bounds(TopicPartition(topic.name, p.partition)).log_end_offset for p in topic.partitions)
     }

@@ -32,7 +32,10 @@ class ClientOwners:
     """The owners of clients. Silence alone never makes a client count as dead."""
 
     def __init__(self, pids_by_port: Callable[[], Mapping[int, int]]) -> None:
-        """`pids_by_port` returns the process of each open connection. It is called only for new connections."""
+        """Starts with no known owners.
+
+        `pids_by_port` returns the process of each open connection. It is called only for new connections.
+        """
         self._pids_by_port = pids_by_port
         self._connections: dict[Client, _Connection] = {}
         self._owners: dict[Client, int] = {}

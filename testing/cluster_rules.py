@@ -41,8 +41,12 @@ def first_rules(cluster: LocalCluster) -> Rules:
 
 
 def read_rules(client: KitClient) -> Rules:
-    """:raises KafkaError: a broker does not answer"""
-    admin, layout = client.admin, client.cluster.layout
+    """Returns the rules that the cluster has now.
+
+    :raises KafkaError: a broker does not answer
+    """
+    admin = client.admin
+    layout = client.cluster.layout
     names = (_ALL_BROKERS, *(str(spec.node_id) for spec in layout.brokers))
     described = admin.describe_configs(ConfigResource(ConfigResourceType.BROKER, name) for name in names)
     others = admin.list_config_resources([ConfigResourceType.GROUP])
@@ -58,7 +62,7 @@ def read_rules(client: KitClient) -> Rules:
         },
         {tuple(sorted(quota.entity.items())): quota.limits for quota in admin.describe_client_quotas()},
         frozenset(admin.describe_acls() if has_authorizer else ()),
-        frozenset(each.user for each in admin.describe_user_scram_credentials()),
+        frozenset(credential.user for credential in admin.describe_user_scram_credentials()),
         frozenset(broker.broker_id for broker in admin.describe_cluster().brokers if broker.in_maintenance),
         {
             resource: {entry.name: entry.value for entry in entries if entry.source == resource.resource_type.name}
@@ -72,16 +76,20 @@ def restore_rules(client: KitClient, wanted: Rules) -> None:
 
     :raises KafkaError: a broker does not answer
     """
-    admin, present = client.admin, read_rules(client)
-    settings, quotas = changes(present.settings, wanted.settings), changes(present.quotas, wanted.quotas)
+    admin = client.admin
+    present = read_rules(client)
+    settings = changes(present.settings, wanted.settings)
+    quotas = changes(present.quotas, wanted.quotas)
     if settings:
-        resources = (ConfigResource(ConfigResourceType.BROKER, name, each) for name, each in settings.items())
+        resources = (ConfigResource(ConfigResourceType.BROKER, name, values) for name, values in settings.items())
         admin.alter_configs(resources, CHANGE_TIMEOUT_MS)
     if others := changes(present.other_settings, wanted.other_settings):
-        resources = (ConfigResource(owner.resource_type, owner.name, each) for owner, each in others.items())
+        resources = (ConfigResource(owner.resource_type, owner.name, values) for owner, values in others.items())
         admin.alter_configs(resources, CHANGE_TIMEOUT_MS)
     if quotas:
-        admin.alter_client_quotas((ClientQuota(dict(name), each) for name, each in quotas.items()), CHANGE_TIMEOUT_MS)
+        admin.alter_client_quotas(
+            (ClientQuota(dict(name), values) for name, values in quotas.items()), CHANGE_TIMEOUT_MS
+        )
     if added := present.acls - wanted.acls:
         admin.delete_acls(map(_filter_for, added), CHANGE_TIMEOUT_MS)
     if removed := wanted.acls - present.acls:
@@ -101,12 +109,12 @@ def changes(
     present: Mapping[Owner, Mapping[str, T]], wanted: Mapping[Owner, Mapping[str, T]]
 ) -> dict[Owner, dict[str, T | None]]:
     """Returns the changes that turn the present values into the wanted ones. None removes a value."""
-    found: dict[Owner, dict[str, T | None]] = {}
+    differences: dict[Owner, dict[str, T | None]] = {}
     for owner in {*present, *wanted}:
         old, new = present.get(owner, {}), wanted.get(owner, {})
         if changed := {name: new.get(name) for name in {*old, *new} if old.get(name) != new.get(name)}:
-            found[owner] = changed
-    return found
+            differences[owner] = changed
+    return differences
 
 
 def _filter_for(entry: AccessControlEntry) -> AccessControlFilter:

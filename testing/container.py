@@ -39,7 +39,10 @@ class KlammContainer(DockerContainer):
     """A cluster of one node. Settings are those of Apache Kafka's image: `with_env("KAFKA_NUM_PARTITIONS", "6")`."""
 
     def __init__(self, image: str = "klamm", *, registry: bool = False, **options: Any) -> None:
-        """`registry` adds a schema registry. `options` are those of every DockerContainer, such as `network`."""
+        """Declares the container without starting it.
+
+        `registry` adds a schema registry. `options` are those of every DockerContainer, such as `network`.
+        """
         super().__init__(image, **options)
         self.with_exposed_ports(KAFKA_PORT, GRPC_PORT, HTTP_PORT)
         # The node can only start when it knows which ports Docker has chosen for it. Both are written into a file then.
@@ -84,7 +87,7 @@ class KlammContainer(DockerContainer):
         return f"{self._hostname}:{INSIDE_PORT}"
 
     def get_bootstrap_server(self) -> str:
-        """The same as `kafka_bootstrap_servers`, by the name that KafkaContainer has for it."""
+        """Returns `kafka_bootstrap_servers`, under the name that KafkaContainer has for it."""
         return self.kafka_bootstrap_servers
 
     def start(self, timeout: float = 60) -> KlammContainer:
@@ -109,7 +112,8 @@ class KlammContainer(DockerContainer):
             f"GRPC://0.0.0.0:{GRPC_PORT}": f"GRPC://{self.bootstrap_servers}",
             f"INSIDE://0.0.0.0:{INSIDE_PORT}": f"INSIDE://{self.inside_bootstrap_servers}",
         }
-        listeners, addresses = ",".join(advertised), ",".join(advertised.values())
+        listeners = ",".join(advertised)
+        addresses = ",".join(advertised.values())
         text = f"export KAFKA_LISTENERS={listeners} KAFKA_ADVERTISED_LISTENERS={addresses}"
         write = f'echo "$TEXT" > {_ADDRESSES}.new && mv {_ADDRESSES}.new {_ADDRESSES}'
         done = self.get_wrapped_container().exec_run(["sh", "-c", write], environment={"TEXT": text})
@@ -120,7 +124,7 @@ class KlammContainer(DockerContainer):
         deadline = time.monotonic() + timeout
         container = self.get_wrapped_container()
         urls = [f"http://{self._address(port)}/readyz" for port in self._health_ports]
-        while (missing := next((each for each in map(_missing, urls) if each is not None), None)) is not None:
+        while (missing := next((reason for reason in map(_missing, urls) if reason is not None), None)) is not None:
             container.reload()
             if container.status == "exited" or time.monotonic() > deadline:
                 log = container.logs().decode(errors="replace")

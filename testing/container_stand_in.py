@@ -53,7 +53,9 @@ Server started, listening for requests...
 @contextlib.contextmanager
 def replace_containers(settings: Mapping[str, str]) -> Iterator[None]:
     """Patches testcontainers during the block. `settings` take precedence over the variables of a container."""
-    start_in_docker, create, remove = containers.DockerContainer.start, networks.Network.create, networks.Network.remove
+    start_in_docker = containers.DockerContainer.start
+    create = networks.Network.create
+    remove = networks.Network.remove
     started: list[_StandIn] = []
 
     def start(container: Any) -> Any:
@@ -81,8 +83,8 @@ def replace_containers(settings: Mapping[str, str]) -> Iterator[None]:
         try:
             yield
         finally:
-            for each in started:
-                each.remove()
+            for stand_in in started:
+                stand_in.remove()
 
 
 class _LateDockerClient:
@@ -184,15 +186,18 @@ class _StandIn:
 
 
 def _cluster_for(variables: Mapping[str, str], settings: Mapping[str, str]) -> LocalCluster:
-    """:raises DeployError: the variables ask for something that one plain broker cannot imitate"""
-    found = named_settings(with_apaches_names(variables), [])
-    protocols = dict(re.findall(r"([\w-]+):(\w+)", found.get("listener.security.protocol.map", "")))
-    names = re.findall(r"([\w-]+)://", found.get("listeners") or found.get("advertised.listeners", ""))
+    """Returns a cluster with the settings in a container's variables.
+
+    :raises DeployError: the variables ask for something that one plain broker cannot imitate
+    """
+    named = named_settings(with_apaches_names(variables), [])
+    protocols = dict(re.findall(r"([\w-]+):(\w+)", named.get("listener.security.protocol.map", "")))
+    names = re.findall(r"([\w-]+)://", named.get("listeners") or named.get("advertised.listeners", ""))
     is_protected = any(re.match("SSL|SASL", protocols.get(name, name)) for name in names)
-    if is_protected or "," in found.get("controller.quorum.voters", ""):
+    if is_protected or "," in named.get("controller.quorum.voters", ""):
         raise DeployError("Klamm cannot stand in for a container with TLS, logins or other nodes; run it with Docker")
-    node_id = max(0, int(found.pop("node.id", found.pop("broker.id", "1"))))
-    own = {name: value for name, value in found.items() if not _OF_DEPLOYMENT.fullmatch(name)}
+    node_id = max(0, int(named.pop("node.id", named.pop("broker.id", "1"))))
+    own = {name: value for name, value in named.items() if not _OF_DEPLOYMENT.fullmatch(name)}
     # As in Kafka, a name that the broker does not know is only a warning.
     chosen = {**TEST_SETTINGS, "config.strict.enable": "false", **own, **settings}
     return LocalCluster(1, 1, settings=chosen, first_broker_id=node_id, testing=True, spare=False)
@@ -200,13 +205,17 @@ def _cluster_for(variables: Mapping[str, str], settings: Mapping[str, str]) -> L
 
 def _broker_at(servers: str, started: list[_StandIn]) -> _StandIn:
     """Returns the broker whose host name is in `servers`, or else the newest one."""
-    brokers = [each for each in reversed(started) if each.status == "running" and not each._is_registry]
+    brokers = [stand_in for stand_in in reversed(started) if stand_in.status == "running" and not stand_in._is_registry]
     if not brokers:
         raise DeployError("a schema registry needs a Kafka container; start that first")
     hosts = set(re.findall(r"([\w.-]+):\d", servers))
-    for each in brokers:
-        if hosts & {each.name, each._container._kwargs.get("hostname"), *(each._container._network_aliases or ())}:
-            return each
+    for broker in brokers:
+        if hosts & {
+            broker.name,
+            broker._container._kwargs.get("hostname"),
+            *(broker._container._network_aliases or ()),
+        }:
+            return broker
     return brokers[0]
 
 

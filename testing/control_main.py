@@ -79,7 +79,8 @@ class _Interruptions:
     METHODS: Final = ("add_interruption", "wait_for_interruption", "end_interruptions")
 
     def __init__(self, folder: Path, control: ControlServer) -> None:
-        self._folder, self._control = folder, control
+        self._folder = folder
+        self._control = control
         self._lock = threading.Lock()
         self._kit: Kit | None = None
         self._added: dict[int, Interruption] = {}
@@ -104,7 +105,10 @@ class _Interruptions:
 
     def end_interruptions(self) -> list[str]:
         with self._lock:
-            kit, added, self._kit, self._added = self._kit, self._added, None, {}
+            kit = self._kit
+            added = self._added
+            self._kit = None
+            self._added = {}
         if kit is not None:
             kit._close()
         return [fault.problem for fault in added.values() if fault.problem]
@@ -120,7 +124,8 @@ def main() -> int:
     control.start()  # also makes sure that only this user can enter the directory
     for_commands.unlink(missing_ok=True)
     commands = _Commands(str(for_commands), _Call)
-    commands.control, commands.interruptions = control, _Interruptions(layout.folder, control)
+    commands.control = control
+    commands.interruptions = _Interruptions(layout.folder, control)
     _await_brokers(cluster, control)
     own = _identity(for_commands)
     sys.stdout.buffer.write(READY)

@@ -59,28 +59,33 @@ class Side:
 
     def by_identity(self) -> dict[Hashable, list[Item]]:
         """Returns the items with each identity, in the order of their first appearance."""
-        found: dict[Hashable, list[Item]] = {}
+        items: dict[Hashable, list[Item]] = {}
         for item in self.items:
-            found.setdefault(_hashable(item.identity), []).append(item)
-        return found
+            items.setdefault(_hashable(item.identity), []).append(item)
+        return items
 
 
 def check_counts(sources: Side, results: Side, *, may_repeat: bool) -> None:
-    """:raises DeliveryError: a source has no result or, without `may_repeat`, several; or a result has no source"""
+    """Checks that the sources and the results match.
+
+    :raises DeliveryError: a source has no result or, without `may_repeat`, several; or a result has no source
+    """
     __tracebackhide__ = True
     _require_items(sources)
-    wanted, found = sources.by_identity(), results.by_identity()
+    wanted, delivered = sources.by_identity(), results.by_identity()
     if (count := len(wanted.get(None, ()))) > 1:
         raise DeliveryError(f"{count} {sources.plural} have the identity None and would count as one; check `source`")
-    lost = [f"{_named(sources, same[0])} has no {results.singular}" for key, same in wanted.items() if key not in found]
+    lost = [
+        f"{_named(sources, same[0])} has no {results.singular}" for key, same in wanted.items() if key not in delivered
+    ]
     doubled = [
-        f"{_named(sources, same[0])} has {len(found[key])} {results.plural}{_places(found[key])}"
+        f"{_named(sources, same[0])} has {len(delivered[key])} {results.plural}{_places(delivered[key])}"
         for key, same in wanted.items()
-        if not may_repeat and len(found.get(key, ())) > 1
+        if not may_repeat and len(delivered.get(key, ())) > 1
     ]
     unexpected = [
         f"{_named(results, same[0])} has no {sources.singular}{_places(same)}"
-        for key, same in found.items()
+        for key, same in delivered.items()
         if key not in wanted
     ]
     if lost or doubled or unexpected:
@@ -144,7 +149,7 @@ def _require_items(side: Side) -> None:
 def _hashable(value: Any) -> Hashable:
     """Lets JSON values and rows be identities. A list equals a tuple, since JSON has no tuples."""
     if isinstance(value, Mapping):
-        return frozenset((key, _hashable(each)) for key, each in value.items())
+        return frozenset((key, _hashable(inner)) for key, inner in value.items())
     if isinstance(value, list | tuple):
         return tuple(map(_hashable, value))
     if isinstance(value, set):
@@ -167,8 +172,8 @@ def _places(items: Iterable[Item]) -> str:
     for item in items:
         if item.partition is not None:
             offsets.setdefault(item.partition, []).append(str(item.offset))
-    places = "; ".join(
-        f"partition {partition} at offset{'s' * (len(each) > 1)} {', '.join(each[:_LINES_MAX])}"
-        for partition, each in offsets.items()
-    )
-    return f" ({places})" if places else ""
+    places = []
+    for partition, numbers in offsets.items():
+        noun = "offsets" if len(numbers) > 1 else "offset"
+        places.append(f"partition {partition} at {noun} {', '.join(numbers[:_LINES_MAX])}")
+    return f" ({'; '.join(places)})" if places else ""

@@ -29,7 +29,7 @@ class Addresses(NamedTuple):
 
 
 def variables_for(addresses: Addresses, templates: Mapping[str, str]) -> dict[str, str]:
-    """The usual variables and those of `templates`, with the addresses in place of the placeholders."""
+    """Returns the usual variables and those of `templates`, with the addresses in place of the placeholders."""
     return {
         name: template.replace(KAFKA_PLACEHOLDER, addresses.kafka)
         .replace(GRPC_PLACEHOLDER, addresses.grpc)

@@ -89,7 +89,7 @@ class FaultTarget(Generic[Added]):
         return self._aim(Action(kind="throttle", seconds=seconds))
 
     def hold(self, *, after_work: bool = False) -> Added:
-        """A breakpoint: keeps the request, or with `after_work` its response, until `release()` or `drop()`."""
+        """Holds the request, or with `after_work` its response, like a breakpoint, until `release()` or `drop()`."""
         return self._aim(Action(kind="hold", after_work=after_work))
 
     def kill(
@@ -138,8 +138,9 @@ class FaultTarget(Generic[Added]):
         return self._aim(Action(kind="kill_broker", after_work=after_work))
 
     def lose_broker(self) -> Added:
-        """Like `kill_broker`, but first the broker works for a moment without the others. What it acknowledges without
-        them, for acks=1, is lost.
+        """Kills the broker like `kill_broker`, after it has worked for a moment without the others.
+
+        What it acknowledges without them, for acks=1, is lost.
         """
         return self._aim(Action(kind="lose_broker"))
 

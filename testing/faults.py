@@ -23,7 +23,8 @@ class Faults:
     """Knows the faults that were added since the last `forget`."""
 
     def __init__(self, client: KitClient, programs: Programs) -> None:
-        self._client, self._programs = client, programs
+        self._client = client
+        self._programs = programs
         self._cluster = client.cluster
         self._added: list[Fault] = []
         self._targets: list[FaultTarget[Any]] = []
@@ -33,7 +34,10 @@ class Faults:
         """
 
     def add(self, rule: FaultRule, program: Program | None = None) -> Fault:
-        """:raises ValueError: it could never fire, or Kafka never does what it asks for"""
+        """Adds a fault, and returns it.
+
+        :raises ValueError: it could never fire, or Kafka never does what it asks for
+        """
         __tracebackhide__ = True
         control = self._cluster.control
         check_broker(rule.selector.broker, self._cluster.layout)
@@ -55,23 +59,27 @@ class Faults:
         return target
 
     def unfired(self) -> list[Fault]:
-        return [each for each in self._added if not each.is_optional and not each.hits]
+        return [fault for fault in self._added if not fault.is_optional and not fault.hits]
 
     def problems(self) -> list[str]:
-        """A line for each fault that never fired, or could not be carried out."""
+        """Returns a line for each fault that never fired, or could not be carried out."""
         if self.are_all_optional:
             return []
-        unfired = [f"A fault never fired: {each!r}\n  {each.progress()}" for each in self.unfired()]
+        unfired = [f"A fault never fired: {fault!r}\n  {fault.progress()}" for fault in self.unfired()]
         unfired += [
-            f"A fault has no action: {each!r}\n  call one on it, such as .lose_response() or .hold()"
-            for each in self._targets
-            if not each.is_used
+            f"A fault has no action: {target!r}\n  call one on it, such as .lose_response() or .hold()"
+            for target in self._targets
+            if not target.is_used
         ]
         unfired += [
-            f"A bad record was never written: {each.as_code()}\n  call it before that topic is seeded"
-            for each in self._client.bad_records.waiting
+            f"A bad record was never written: {record.as_code()}\n  call it before that topic is seeded"
+            for record in self._client.bad_records.waiting
         ]
-        return unfired + [each.problem for each in self._interruptions() if each.problem and not each.is_optional]
+        return unfired + [
+            interruption.problem
+            for interruption in self._interruptions()
+            if interruption.problem and not interruption.is_optional
+        ]
 
     def end(self) -> None:
         """Removes all faults of the cluster. Those that never fired are still known."""
@@ -81,23 +89,25 @@ class Faults:
 
     def end_interruptions(self) -> None:
         """Ends the threads of the faults that have one."""
-        for each in self._interruptions():
-            each.remove()
+        for interruption in self._interruptions():
+            interruption.remove()
 
     def end_own(self) -> None:
         """Removes only the faults that this kit has added. This is for a cluster that others use as well."""
         with contextlib.suppress(ClusterStateError, ValueError):  # the cluster was stopped, and its faults are gone
-            for each in self._added:
-                each.remove()
+            for fault in self._added:
+                fault.remove()
 
     def forget(self) -> None:
         """Forgets the faults, and the requests seen."""
-        self._added, self._targets, self.are_all_optional = [], [], False
+        self._added = []
+        self._targets = []
+        self.are_all_optional = False
         if self._cluster.layout.is_testing:
             self._cluster.control.forget_requests()
 
     def _interruptions(self) -> list[Interruption]:
-        return [each for each in self._added if isinstance(each, Interruption)]
+        return [fault for fault in self._added if isinstance(fault, Interruption)]
 
 
 def slow_broker(broker: int, seconds: float) -> FaultRule:
@@ -137,7 +147,7 @@ class AsyncFault(Twin[Fault]):
         return self._fault.hits
 
     def optional(self) -> Self:
-        """See `Fault.optional`."""
+        """Lets the test pass even if the fault never fires, like `Fault.optional`."""
         self._fault.optional()
         return self
 

@@ -51,8 +51,8 @@ class Group:
 
     def members(self) -> list[MemberDescription]:
         """Returns the members, each with its `client_id` and its `assignment`."""
-        found = wait_for(self._described, f"the coordinator of group {self.name!r}")
-        return list(found.members) if found else []
+        group = wait_for(self._described, f"the coordinator of group {self.name!r}")
+        return list(group.members) if group else []
 
     def committed(self) -> dict[TopicPartition, int]:
         """Returns the committed offsets, such as `{("orders", 0): 17}`."""
@@ -73,13 +73,19 @@ class Group:
         __tracebackhide__ = True
         if not all(isinstance(topic, str) for topic in topics):
             raise TypeError(f'wait_caught_up takes names of topics, as in ("orders", timeout_s=5), not {topics!r}')
-        last_commit, commits = _LastCommit(), _Commits(self._client)
+        last_commit = _LastCommit()
+        commits = _Commits(self._client)
 
         def look() -> NotYet | None:
             # The offsets are read before the logs: a program that writes to a topic it reads does so before it commits.
-            group, committed = self._described(), self._committed()
+            group = self._described()
+            committed = self._committed()
             names = set(topics) or self._topics_read(group, committed)
-            chosen = [each for each in self._partitions_of(names) if partitions is None or each.partition in partitions]
+            chosen = [
+                partition
+                for partition in self._partitions_of(names)
+                if partitions is None or partition.partition in partitions
+            ]
             behind = [
                 f"{partition}: {reason}{_unassigned(group, partition)}"
                 for partition in chosen
@@ -87,7 +93,7 @@ class Group:
             ]
             required = topics if chosen else sorted(names)
             behind += [f"there is no topic {name!r}" for name in required if described(self._client, name) is None]
-            missing = set(partitions or ()) - {each.partition for each in chosen} if names else ()
+            missing = set(partitions or ()) - {partition.partition for partition in chosen} if names else ()
             behind += [f"there is no partition {number!r}" for number in missing]
             # Any group is caught up with an empty topic, so that alone must not hide a mistyped name.
             if chosen and not behind and (group or committed or self._client.requests(group=self.name)):
@@ -115,15 +121,17 @@ class Group:
                 return []
             if group is not None and group.state == "Stable" and present and members in (None, len(present)):
                 return present
-            shown = (f"{each.client_id} has [{', '.join(map(str, each.assignment))}]" for each in present)
+            shown = (f"{member.client_id} has [{', '.join(map(str, member.assignment))}]" for member in present)
             return NotYet("; ".join((self._state(group), *shown)))
 
         count = "" if members is None else f" with {_members(members)}"
-        found = self._client.waits.wait_for(look, f"group {self.name!r} to be stable{count}", timeout_s)
+        stable_members = self._client.waits.wait_for(look, f"group {self.name!r} to be stable{count}", timeout_s)
         # A consumer that resets to "latest" would miss what the test seeds before it has looked up the end. One that is
         # not being polled never does, so this is not worth a timeout.
-        poll(lambda: self._have_positions(found), deadline=monotonic() + min(timeout_s, _POSITIONS_SECONDS_MAX))
-        return found
+        poll(
+            lambda: self._have_positions(stable_members), deadline=monotonic() + min(timeout_s, _POSITIONS_SECONDS_MAX)
+        )
+        return stable_members
 
     def coordinator(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> int:
         """Returns the broker that coordinates the group. If that one is down, it waits for the next."""
@@ -153,13 +161,15 @@ class Group:
     def _have_positions(self, members: Collection[MemberDescription]) -> bool:
         requests = self._client.requests()
         known = {
-            (seen.client, each.topic, each.partition)
+            (seen.client, partition.topic, partition.partition)
             for seen in requests
             if seen.api == "Fetch" or (seen.api == "ListOffsets" and seen.answered is not None)
-            for each in seen.partitions
-            if each.error is None
+            for partition in seen.partitions
+            if partition.error is None
         }
-        return not requests or all((each.client_id, *name) in known for each in members for name in each.assignment)
+        return not requests or all(
+            (member.client_id, *name) in known for member in members for name in member.assignment
+        )
 
     def rebalance(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Begins a rebalance, in which the members' partitions are revoked and assigned again. Each learns of it with
@@ -169,8 +179,8 @@ class Group:
         :raises ClusterStateError: the group has no members, or is a share group
         """
         __tracebackhide__ = True
-        found = wait_for(self._described, f"the coordinator of group {self.name!r}", timeout_s)
-        if found is not None and found.type == "share":
+        group = wait_for(self._described, f"the coordinator of group {self.name!r}", timeout_s)
+        if group is not None and group.type == "share":
             raise ClusterStateError(f"{self.name!r} is a share group, whose members own no partitions; use evict()")
         self._disturb("group_rebalance", None, timeout_s)
 
@@ -193,8 +203,8 @@ class Group:
         def look() -> list[str] | NotYet:
             self.coordinator(timeout_s=timeout_s)  # creates the topic of offsets
             results = self._client.cluster.control.call(command, {"group": self.name, "client": client})
-            found: list[list[str]] = [each for each in results.values() if each is not None]
-            return max(found, key=len) if found else NotYet("no broker has loaded the group")
+            client_lists: list[list[str]] = [client_ids for client_ids in results.values() if client_ids is not None]
+            return max(client_lists, key=len) if client_lists else NotYet("no broker has loaded the group")
 
         clients = wait_for(look, f"the coordinator of group {self.name!r}", timeout_s)
         if not clients:
@@ -203,38 +213,38 @@ class Group:
 
     def _described(self) -> GroupDescription | None:
         try:
-            found = self._client.admin.describe_consumer_groups([self.name])[self.name]
+            group = self._client.admin.describe_consumer_groups([self.name])[self.name]
         except GroupIdNotFoundError:
             return None
-        return None if found.state == "Dead" else found
+        return None if group.state == "Dead" else group
 
     def _committed(self) -> dict[TopicPartition, int]:
         offsets = self._client.admin.list_consumer_group_offsets(self.name)
-        return {partition: each.offset for partition, each in offsets.items()}
+        return {partition: committed.offset for partition, committed in offsets.items()}
 
     def _topics_read(self, group: GroupDescription | None, committed: Iterable[TopicPartition]) -> set[str]:
         members = group.members if group else ()
-        subscribed = {name for each in members for name in (*each.topics, *(p.topic for p in each.assignment))}
+        subscribed = {name for member in members for name in (*member.topics, *(p.topic for p in member.assignment))}
         if subscribed and group is not None and group.state == "Stable":
             return subscribed
         # Consumers that use assign() are no members, and during a rebalance the coordinator does not tell the topics.
         asked = {
-            each.topic for seen in self._client.requests("OffsetFetch", group=self.name) for each in seen.partitions
+            partition.topic
+            for seen in self._client.requests("OffsetFetch", group=self.name)
+            for partition in seen.partitions
         }
         return subscribed | asked | {partition.topic for partition in committed}
 
     def _partitions_of(self, names: Iterable[str]) -> list[TopicPartition]:
         topics = filter(None, (described(self._client, name) for name in sorted(names)))
-        return [TopicPartition(topic.name, each.partition) for topic in topics for each in topic.partitions]
+        return [TopicPartition(topic.name, partition.partition) for topic in topics for partition in topic.partitions]
 
     def _behind(self, partition: TopicPartition, committed: int | None) -> str | None:
         """Describes what the group has left to read in this partition, or returns None if there is nothing."""
         bounds = self._client.bounds(partition)
-        start, stable, end = (
-            max(committed or 0, bounds.log_start_offset),
-            bounds.last_stable_offset,
-            bounds.log_end_offset,
-        )
+        start = max(committed or 0, bounds.log_start_offset)
+        stable = bounds.last_stable_offset
+        end = bounds.log_end_offset
         reason = f"committed {'nothing' if committed is None else committed} of {end}"
         if start >= end:
             return None
@@ -247,7 +257,7 @@ class Group:
         return None
 
     def _has_records(self, partition: TopicPartition, start: int, end: int, *, committed: bool) -> bool:
-        """False if there are only markers and gaps between the offsets, and with `committed` aborted records."""
+        """Returns False if the range has only markers and gaps, and with `committed` aborted records."""
         while start < end:
             records, after = self._client.fetch(partition, start, committed=committed)
             if records or after <= start:
@@ -256,12 +266,15 @@ class Group:
         return False
 
     def _may_read_aborted_records(self) -> bool:
-        """True if the group may read aborted records. The wait must then include them, or a test that expects its
-        program to skip them could pass too early.
+        """Returns True if the group may read aborted records.
+
+        The wait must then include them, or a test that expects its program to skip them could pass too early.
         """
         requests = self._client.requests()
-        clients = {each.client for each in requests if each.group == self.name}
-        levels = {each.isolation_level for each in requests if each.api == "Fetch" and each.client in clients}
+        clients = {request.client for request in requests if request.group == self.name}
+        levels = {
+            request.isolation_level for request in requests if request.api == "Fetch" and request.client in clients
+        }
         return bool(clients) and _READ_COMMITTED not in levels
 
     def _state(self, group: GroupDescription | None) -> str:
@@ -269,7 +282,7 @@ class Group:
             return "it is a share group, which commits nothing: use klamm.queue(name).wait_drained()"
         if group is not None:
             return f"{_members(len(group.members))}, {group.state}"
-        others = [each.group_id for each in self._client.admin.list_consumer_groups()]
+        others = [group.group_id for group in self._client.admin.list_consumer_groups()]
         return "no consumer has joined this group" + (f" (there are: {', '.join(others)})" if others else "")
 
 
@@ -297,11 +310,13 @@ class _Commits:
     def await_next(self, pause_s: float) -> None:
         """Returns when a series of commits has ended. One more look follows soon, since offsets may show late."""
         latest = monotonic() + _REST_SECONDS_MAX
-        deadline, self._is_recent = monotonic() + pause_s if self._is_recent else latest, False
+        deadline = monotonic() + pause_s if self._is_recent else latest
+        self._is_recent = False
         while self._control is not None and (left_s := min(deadline, latest) - monotonic()) > 0:
             self._seen, ended = self._control.follow(self._seen, left_s)
-            if any(each.api in ("OffsetCommit", "EndTxn") for each in ended):
-                deadline, self._is_recent = monotonic() + _COMMIT_GAP_SECONDS, True
+            if any(request.api in ("OffsetCommit", "EndTxn") for request in ended):
+                deadline = monotonic() + _COMMIT_GAP_SECONDS
+                self._is_recent = True
         pause(pause_s if self._control is None else 0)
 
 
@@ -322,7 +337,7 @@ class _LastCommit:
 
 
 def partition_of(group: str, partition_count: int) -> int:
-    """The partition of __consumer_offsets that has a group: by Java's `String.hashCode`, as in Kafka."""
+    """Returns the partition of __consumer_offsets that has a group: by Java's `String.hashCode`, as in Kafka."""
     data = group.encode("utf-16-be", "surrogatepass")
     code = 0
     for index in range(0, len(data), 2):
@@ -335,6 +350,6 @@ def _members(count: int) -> str:
 
 
 def _unassigned(group: GroupDescription | None, partition: TopicPartition) -> str:
-    if group is None or group.state != "Stable" or any(partition in each.assignment for each in group.members):
+    if group is None or group.state != "Stable" or any(partition in member.assignment for member in group.members):
         return ""
     return ", assigned to no member"

@@ -33,7 +33,10 @@ def revive_nodes(cluster: LocalCluster) -> bool:
 
 
 def await_health(cluster: LocalCluster, timeout_s: float) -> None:
-    """Waits until all brokers serve and all replicas are in sync. :raises WaitTimeoutError: names the problems"""
+    """Waits until all brokers serve and all replicas are in sync.
+
+    :raises WaitTimeoutError: names the problems
+    """
 
     def look() -> NotYet | None:
         problems = cluster.describe().problems
@@ -46,8 +49,12 @@ def restore_leaders(client: KitClient) -> None:
     """Gives leaderships back to restarted brokers now. The controller would do so in the middle of a later test."""
 
     def look() -> None:
-        partitions = (each for topic in client.admin.describe_topics() for each in topic.partitions)
-        if moved := [(each.topic, each.partition) for each in partitions if each.leader != each.replicas[0]]:
+        partitions = (partition for topic in client.admin.describe_topics() for partition in topic.partitions)
+        if moved := [
+            (partition.topic, partition.partition)
+            for partition in partitions
+            if partition.leader != partition.replicas[0]
+        ]:
             client.admin.elect_leaders(moved, timeout_ms=CHANGE_TIMEOUT_MS)
             client.await_metadata()
 

@@ -44,7 +44,9 @@ class Interruption(Fault):
         self, client: KitClient, programs: Programs, fault_id: int, rule: FaultRule, program: Program | None
     ) -> None:
         super().__init__(client.cluster.control, fault_id, rule, client.waits)
-        self._client, self._programs, self._program = client, programs, program
+        self._client = client
+        self._programs = programs
+        self._program = program
         self._ended = threading.Event()
         self._done = 0  # the number of hits whose action is over
         self.problem: str | None = None
@@ -92,11 +94,12 @@ class Interruption(Fault):
         self.release()
 
     def _second_copy(self, request: SeenRequest) -> None:
-        program, deadline = self._sender_of(request), monotonic() + _COPY_SECONDS_MAX
+        program = self._sender_of(request)
+        deadline = monotonic() + _COPY_SECONDS_MAX
 
         def has_read() -> bool:
             ports = copy.ports()
-            return any(each.port in ports and not each.is_routine for each in self._client.requests("Fetch"))
+            return any(seen.port in ports and not seen.is_routine for seen in self._client.requests("Fetch"))
 
         # The copy may finish the work. The test must not look at the results before the old owner has added its own.
         with self._pausing_waits():
@@ -111,7 +114,7 @@ class Interruption(Fault):
 
     @contextlib.contextmanager
     def _pausing_waits(self) -> Iterator[None]:
-        """The test's waits look at nothing during the block."""
+        """Pauses the test's waits during the block."""
         is_over = threading.Event()
 
         def check() -> None:
@@ -133,8 +136,8 @@ class Interruption(Fault):
             Group(self._client, group).rebalance()
 
         def is_known() -> bool:
-            later = (each for each in self._control.requests() if each.began > request.began and each.group in groups)
-            return self._ended.is_set() or any(each.api in _HEARTBEATS and not each.is_routine for each in later)
+            later = (seen for seen in self._control.requests() if seen.began > request.began and seen.group in groups)
+            return self._ended.is_set() or any(seen.api in _HEARTBEATS and not seen.is_routine for seen in later)
 
         if request.api not in _HEARTBEATS:
             poll(is_known, deadline=monotonic() + _HEARTBEAT_SECONDS_MAX)
@@ -147,7 +150,9 @@ class Interruption(Fault):
 
     def _move_leader(self, request: SeenRequest) -> None:
         selector = self.rule.selector
-        named = [each for each in request.partitions if selector.selects(each.topic, each.partition)]
+        named = [
+            partition for partition in request.partitions if selector.selects(partition.topic, partition.partition)
+        ]
         if not named:
             raise ClusterStateError(f"this {request.api} request names no partition")
         Topic(self._client, named[0].topic).move_leader(named[0].partition or 0)
@@ -164,7 +169,7 @@ class Interruption(Fault):
         self.release()
         if request.acks in (0, 1):  # without the others, it never answers acks=all
             poll(
-                lambda: any(each.id == request.id and each.outcome != "pending" for each in self._control.requests()),
+                lambda: any(seen.id == request.id and seen.outcome != "pending" for seen in self._control.requests()),
                 deadline=monotonic() + _ACK_SECONDS_MAX,
             )
         # A request counts as answered before its response is written. If that died with the broker, the client would
@@ -176,7 +181,9 @@ class Interruption(Fault):
 
     def _bad_record(self, request: SeenRequest) -> None:
         selector = self.rule.selector
-        place = next(each for each in request.partitions if selector.selects(each.topic, each.partition))
+        place = next(
+            partition for partition in request.partitions if selector.selects(partition.topic, partition.partition)
+        )
         self._client.bad_records.write(place.topic, place.partition or 0, self.rule.action.record)
         self.release()
 
@@ -197,7 +204,7 @@ class Interruption(Fault):
         if request.group is not None:
             return [request.group]
         listed = self._client.admin.list_consumer_groups()
-        groups = [each.group_id for each in listed if with_queues or each.type != "share"]
+        groups = [group.group_id for group in listed if with_queues or group.type != "share"]
         if not (groups := [name for name in groups if Group(self._client, name).members()]):
             raise ClusterStateError("no group has members" + ("" if with_queues else " that own partitions"))
         return groups
@@ -209,8 +216,8 @@ def await_idle(client: KitClient, deadline: float) -> None:
 
     def is_idle() -> bool:
         # An evicted member that is busy keeps sending heartbeats, which fail.
-        work = (each for each in client.requests() if not each.is_routine and each.api not in _HEARTBEATS)
-        times = (each.answered or each.began for each in work)
+        work = (request for request in client.requests() if not request.is_routine and request.api not in _HEARTBEATS)
+        times = (request.answered or request.began for request in work)
         return monotonic() - max(began, max(times, default=began)) >= _IDLE_SECONDS
 
     poll(is_idle, deadline=deadline)

@@ -89,7 +89,7 @@ class Queue:
         """Returns how many jobs are not due yet. One that is just being moved can count twice."""
 
         def look() -> int | NotYet:
-            count = self._client.admin.count_scheduled({each.topic for each in self._look()[1]})
+            count = self._client.admin.count_scheduled({partition.topic for partition in self._look()[1]})
             return NotYet("a leader does not answer") if count is None else count
 
         return wait_for(look, f"the scheduled jobs of queue {self.name!r}")
@@ -105,8 +105,10 @@ class Queue:
 
         def look() -> NotYet | None:
             group, offsets = self._look()
-            left = [f"{name}: {why}" for name, each in sorted(offsets.items()) if (why := self._left(name, each))]
-            if (count := self._client.admin.count_scheduled({each.topic for each in offsets})) != scheduled:
+            left = [
+                f"{name}: {why}" for name, progress in sorted(offsets.items()) if (why := self._left(name, progress))
+            ]
+            if (count := self._client.admin.count_scheduled({partition.topic for partition in offsets})) != scheduled:
                 advice = f"call klamm.time.advance to make jobs due, or pass scheduled={count}"
                 left.insert(0, "a leader does not answer" if count is None else f"{count} scheduled: {advice}")
             if offsets and not left:
@@ -124,7 +126,7 @@ class Queue:
 
         def look() -> list[MemberDescription] | NotYet:
             members = self.members()
-            return members if len(members) == count else NotYet(f"it has {[each.client_id for each in members]}")
+            return members if len(members) == count else NotYet(f"it has {[member.client_id for member in members]}")
 
         return self._client.waits.wait_for(look, f"queue {self.name!r} to have {count_of(count, 'member')}", timeout_s)
 
@@ -138,12 +140,12 @@ class Queue:
         if not (topic := settings[DEAD_LETTER_TOPIC]):
             raise ClusterStateError(f"queue {self.name!r} has no dead-letter topic")
         # A letter is written again if the leader changes at that moment.
-        found = {
+        letters = {
             origin[1:4]: DeadLetter(record=record, **{k: v for k, v in origin._asdict().items() if k != "group"})
             for record in reversed(Topic(self._client, topic).records())
             if (origin := origin_of(record.header_list)) is not None and origin.group == self.name
         }
-        return [found[place] for place in sorted(found)]
+        return [letters[place] for place in sorted(letters)]
 
     def evict(self, *, client: str | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Removes the members with this client id, by default all, as if their sessions had ended. They learn it with
@@ -155,7 +157,10 @@ class Queue:
         self._group.evict(client=client, timeout_s=timeout_s)
 
     def move_coordinator(self, *, to: int | None = None, timeout_s: float = WAIT_SECONDS_MAX) -> int:
-        """Like `Group.move_coordinator`. The coordinator stores which jobs are done."""
+        """Lets another broker coordinate the queue, like `Group.move_coordinator`.
+
+        The coordinator stores which jobs are done.
+        """
         __tracebackhide__ = True
         return self._group.move_coordinator(to=to, timeout_s=timeout_s)
 
@@ -193,7 +198,10 @@ class AsyncQueue(Twin[Queue]):
 
 
 def ensure_queue(client: KitClient, name: str, topics: Collection[str], settings: Mapping[str, object]) -> Queue:
-    """The arguments are those of `Kit.queue`, with the names of the group's settings. None leaves one as it is."""
+    """Sets up a queue, and returns it.
+
+    The arguments are those of `Kit.queue`, with the names of the group's settings. None leaves one as it is.
+    """
     queue = Queue(client, name)
     if not all(isinstance(topic, str) for topic in topics):
         raise ValueError(f'a queue takes names of topics, as in queue("mailers", "mails"), not {topics!r}')
@@ -206,7 +214,7 @@ def ensure_queue(client: KitClient, name: str, topics: Collection[str], settings
 
 
 def jobs_left(offsets: ShareOffsets) -> str:
-    """What keeps a partition from being drained, in words. Pure."""
+    """Returns what keeps a partition from being drained, in words. Pure."""
     problem = f" ({offsets.problem})" if offsets.problem else ""
     kinds = {
         "waiting for a worker": offsets.waiting,
@@ -224,4 +232,4 @@ def _workers(group: GroupDescription | None, offsets: Collection[TopicPartition]
         return "no worker has joined this queue"
     if not group.members:
         return "it has no members" + ("" if offsets else ", and reads no topic")
-    return "members: " + ", ".join(f"{each.client_id} reads {', '.join(each.topics)}" for each in group.members)
+    return "members: " + ", ".join(f"{member.client_id} reads {', '.join(member.topics)}" for member in group.members)

@@ -83,7 +83,7 @@ class Kit(Assertions):
         bucket: bool | str = False,
         spare: bool = True,
     ) -> None:
-        """Without a `cluster`, the kit has one of its own, which `with` starts and removes.
+        """Creates a kit. Without a `cluster`, the kit has one of its own, which `with` starts and removes.
 
         `settings` are any of docs/reference/configuration.md. With `secure`, clients need TLS, a login and rights. With
         `bucket`, topics can be tiered; give a URL, or True for a temporary folder. With `spare=False`,
@@ -142,7 +142,7 @@ class Kit(Assertions):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Like `close`. If the block has raised an error, that one is reported."""
+        """Closes the kit. If the block has raised an error, that one is reported."""
         __tracebackhide__ = True
         if error is None:
             self.close()
@@ -300,15 +300,16 @@ class Kit(Assertions):
         return self._schema_cleaner
 
     def _declare_topics(self) -> None:
-        """From now on, `reset` empties the topics that exist, and does not delete them."""
+        """Makes `reset` empty the topics that exist now, instead of deleting them."""
         admin = self._client.admin
         self._baseline.empty_topics = wait_for(lambda: shapes(admin, user_topics(self._client)), "the list of topics")
 
     def _keep(self) -> Callable[[], None]:
-        """`reset` leaves alone what the cluster has now, until the returned function is called."""
+        """Protects what the cluster has now from `reset`, until the returned function is called."""
         kept = wait_for(lambda: snapshot(self._client, self._baseline), "a description of the cluster")
         self._baseline.kept.append(kept)
-        end_programs, end_schemas = self._programs.keep(), self._schemas().keep()
+        end_programs = self._programs.keep()
+        end_schemas = self._schemas().keep()
 
         def release() -> None:
             self._baseline.kept.remove(kept)
@@ -364,7 +365,10 @@ class Kit(Assertions):
         """
         __tracebackhide__ = True
         seconds = {LOCK: lock_s, BACKOFF: backoff_s}
-        given = {ATTEMPTS: attempts, **{key: round(1000 * each) for key, each in seconds.items() if each is not None}}
+        given = {
+            ATTEMPTS: attempts,
+            **{key: round(1000 * duration_s) for key, duration_s in seconds.items() if duration_s is not None},
+        }
         try:
             return ensure_queue(self._client, name, topics, {**given, **(settings or {})})
         except (KafkaError, ValueError) as error:
@@ -456,7 +460,7 @@ class Kit(Assertions):
         return self._faults.expect_action(FaultTarget(selector, self.add_fault))
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> Fault:
-        """Like `on`, for a fault that is given as a value. `program` is that of `kill`."""
+        """Adds a fault that is given as a value, instead of through `on`. `program` is that of `kill`."""
         __tracebackhide__ = True
         return self._faults.add(rule, program)
 
@@ -534,7 +538,7 @@ class AsyncKit(Twin[Kit]):
 
     @must_await
     async def registry_url(self) -> str:
-        """Like `Kit.registry_url`, which waits while the registry starts."""
+        """Returns `Kit.registry_url`, and waits while the registry starts."""
         __tracebackhide__ = True
         return await in_thread(lambda: self._kit.registry_url)
 
@@ -547,7 +551,7 @@ class AsyncKit(Twin[Kit]):
         env: Mapping[str, object] | None = None,
         cwd: str | os.PathLike[str] | None = None,
     ) -> AsyncProgram:
-        """Like `Kit.run`."""
+        """Starts a program, like `Kit.run`."""
         __tracebackhide__ = True
         return AsyncProgram(self._kit.run(command, restart=restart, env=env, cwd=cwd))
 
@@ -561,19 +565,22 @@ class AsyncKit(Twin[Kit]):
         seed: int = 0,
         **filters: Unpack[RequestFilter],
     ) -> FaultTarget[AsyncFault]:
-        """Like `Kit.on`. The fault is in force when it is returned; its waits are awaited."""
+        """Selects requests for a fault, like `Kit.on`.
+
+        The fault is in force when it is returned; its waits are awaited.
+        """
         __tracebackhide__ = True
         check_filters(filters)
         selector = Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters)
         return self._kit._faults.expect_action(FaultTarget(selector, self.add_fault))
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> AsyncFault:
-        """Like `Kit.add_fault`."""
+        """Adds a fault, like `Kit.add_fault`."""
         __tracebackhide__ = True
         return AsyncFault(self._kit.add_fault(rule, program))
 
     def slow_broker(self, broker: int, seconds: float) -> AsyncFault:
-        """Like `Kit.slow_broker`."""
+        """Delays the requests to a broker, like `Kit.slow_broker`."""
         __tracebackhide__ = True
         return self.add_fault(slow_broker(broker, seconds))
 
@@ -591,7 +598,7 @@ class AsyncKit(Twin[Kit]):
         replicas: int | None = None,
         settings: Mapping[str, object] | None = None,
     ) -> AsyncTopic:
-        """Like `Kit.topic`. Await the result, or one of its methods."""
+        """Returns a topic, like `Kit.topic`. Await the result, or one of its methods."""
         is_change = partitions is not None or replicas is not None or settings is not None
         note_use = expect_await("topic") if is_change else lambda: None
 
@@ -602,7 +609,7 @@ class AsyncKit(Twin[Kit]):
         return AsyncTopic(name, create)
 
     def group(self, name: str) -> AsyncGroup:
-        """Like `Kit.group`."""
+        """Returns a consumer group, like `Kit.group`."""
         group = self._kit.group(name)
         return AsyncGroup(lambda: group)
 
@@ -616,7 +623,7 @@ class AsyncKit(Twin[Kit]):
         backoff_s: float | None = None,
         settings: Mapping[str, object] | None = None,
     ) -> AsyncQueue:
-        """Like `Kit.queue`."""
+        """Returns a queue, like `Kit.queue`."""
         __tracebackhide__ = True
         options: dict[str, Any] = {"attempts": attempts, "lock_s": lock_s, "backoff_s": backoff_s, "settings": settings}
         queue = await in_thread(lambda: self._kit.queue(name, *topics, **options))
@@ -624,12 +631,12 @@ class AsyncKit(Twin[Kit]):
 
     @must_await
     async def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Like `Kit.wait_until`. The condition runs in the calling task."""
+        """Waits until the condition is true, like `Kit.wait_until`. The condition runs in the calling task."""
         __tracebackhide__ = True
         return await self._kit._client.waits.async_wait_until(condition, timeout_s, what)
 
     @must_await
     async def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
-        """Like `Kit.eventually`. The check runs in the calling task."""
+        """Waits until the check passes, like `Kit.eventually`. The check runs in the calling task."""
         __tracebackhide__ = True
         return await self._kit._client.waits.async_eventually(check, timeout_s, what)

@@ -77,7 +77,10 @@ class KitClient:
 
     def close(self) -> None:
         """Closes the connections."""
-        admin, brokers, self._admin, self._brokers = self._admin, self._brokers, None, None
+        admin = self._admin
+        brokers = self._brokers
+        self._admin = None
+        self._brokers = None
         if admin is not None:
             admin.close()
         if brokers is not None:
@@ -88,16 +91,19 @@ class KitClient:
         await_metadata(self.cluster.observer, deadline=monotonic() + WAIT_SECONDS_MAX)
 
     def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
-        """The requests that brokers have seen; none in a cluster that was not started for tests."""
+        """Returns the requests that brokers have seen; none in a cluster that was not started for tests."""
         seen = self.cluster.control.requests(api, **filters) if self.cluster.layout.is_testing else []
-        return [each for each in seen if not each.is_for_registry]
+        return [request for request in seen if not request.is_for_registry]
 
     def bounds(self, partition: TopicPartition) -> LogBounds:
-        """:raises KafkaError: the leader does not answer"""
+        """Returns the offsets of the partition's leader.
+
+        :raises KafkaError: the leader does not answer
+        """
         request = DigestReplicaRequest(topic=partition.topic, partition=partition.partition)
-        found = self._call_leader(partition, "DigestReplica", request)
-        _check(found, partition)
-        return LogBounds(found.start_offset, found.last_stable_offset, found.high_watermark, found.log_end_offset)
+        digest = self._call_leader(partition, "DigestReplica", request)
+        _check(digest, partition)
+        return LogBounds(digest.start_offset, digest.last_stable_offset, digest.high_watermark, digest.log_end_offset)
 
     def fetch(self, partition: TopicPartition, offset: int, *, committed: bool) -> tuple[list[Record], int]:
         """Returns the next records from `offset` on, and the offset at which to go on. With `committed`, those of open
@@ -115,22 +121,26 @@ class KitClient:
         )
         level = pb.READ_COMMITTED if committed else pb.READ_UNCOMMITTED
         request = pb.FetchRequest(max_bytes=_FETCH_BYTES, isolation_level=level, partitions=[wanted])
-        [found] = self._call_leader(partition, "Fetch", request).partitions
-        if found.error_code and offset < (start := self.bounds(partition).log_start_offset):
+        [fetched] = self._call_leader(partition, "Fetch", request).partitions
+        if fetched.error_code and offset < (start := self.bounds(partition).log_start_offset):
             return [], start  # retention has deleted the records in the meantime
-        _check(found, partition)
-        end = max((header.next_offset for _, header in batches(found.records)), default=offset)
-        records = _records(partition, found, self.schemas.decode)
+        _check(fetched, partition)
+        end = max((header.next_offset for _, header in batches(fetched.records)), default=offset)
+        records = _records(partition, fetched, self.schemas.decode)
         return [record for record in records if record.offset >= offset], end
 
     def write(self, topic: str, seeds: Sequence[Seed], *, aborted: bool, timeout_s: float) -> list[RecordMetadata]:
-        """Writes records, and returns when consumers can read them. :raises KafkaError: one was refused"""
+        """Writes records, and returns when consumers can read them.
+
+        :raises KafkaError: one was refused
+        """
         from ..client.arguments import FOR_ANY_RECORD
         from ..client.producer import Producer
 
         # A new producer each time: an old one would remember topics that were deleted in between.
         name = f"{KIT_CLIENT_PREFIX}-{uuid.uuid4().hex}" if aborted else None
-        timeout_ms, now_ms = max(100, int(timeout_s * 1000)), int(wall_time() * 1000)
+        timeout_ms = max(100, int(timeout_s * 1000))
+        now_ms = int(wall_time() * 1000)
         producer = Producer(
             **self._arguments(),
             transactional_id=name,
@@ -165,15 +175,18 @@ class KitClient:
         return NotYet(f"transaction {ending[0].transactional_id!r} is in state {ending[0].state}") if ending else None
 
     def coordinator_port(self, group: str) -> int:
-        """Returns the gRPC port of a group's coordinator. :raises KafkaError: there is none at the moment"""
+        """Returns the gRPC port of a group's coordinator.
+
+        :raises KafkaError: there is none at the moment
+        """
 
         async def ask() -> Any:
             request = pb.FindCoordinatorRequest(group_ids=[group])
             return await self._connected().call_any("FindCoordinator", request, _CALL_TIMEOUT_MS)
 
-        [found] = loop_thread().run(ask()).coordinators
-        _check(found, f"group {group!r}")
-        return int(found.port)
+        [coordinator] = loop_thread().run(ask()).coordinators
+        _check(coordinator, f"group {group!r}")
+        return int(coordinator.port)
 
     def _call_leader(self, partition: TopicPartition, name: str, request: Any) -> Any:
         async def call() -> Any:
@@ -206,19 +219,21 @@ def _records(partition: TopicPartition, fetched: pb.PartitionFetchResponse, deco
     from ..proto.records.codec import read_batch
 
     data = fetched.records
-    aborted = AbortedBatches((each.first_offset, each.producer_id) for each in fetched.aborted_transactions)
+    aborted = AbortedBatches(
+        (transaction.first_offset, transaction.producer_id) for transaction in fetched.aborted_transactions
+    )
     for position, header in batches(data):
         if aborted.include(data, position, header) or header.is_control:
             continue
-        for each in read_batch(data[position : position + header.size_bytes]):
+        for record in read_batch(data[position : position + header.size_bytes]):
             yield Record(
                 topic=partition.topic,
                 partition=partition.partition,
-                offset=each.offset,
-                key=each.key,
-                value=each.value,
-                header_list=tuple(each.headers),
-                timestamp=each.timestamp,
+                offset=record.offset,
+                key=record.key,
+                value=record.value,
+                header_list=tuple(record.headers),
+                timestamp=record.timestamp,
                 _decode=decode,
             )
 
@@ -227,7 +242,7 @@ class BadRecords:
     """Puts bad records among those that a test writes. Each kit has one."""
 
     def __init__(self, write: Callable[..., object]) -> None:
-        """`write` is `KitClient.write` with its timeout given."""
+        """Starts with no bad records. `write` is `KitClient.write` with its timeout given."""
         self._write = write
         self.waiting: list[BadRecord] = []
         """The bad records that will be written when their topic is next seeded."""
@@ -244,7 +259,7 @@ class BadRecords:
         self.waiting = [record for record in self.waiting if record not in due]
         if any(record.kind == "aborted" for record in due):
             self._write(topic, [first], aborted=True)
-        kinds = (each.kind for each in due if each.kind != "aborted")
+        kinds = (record.kind for record in due if record.kind != "aborted")
         return [first if kind == "duplicate" else self._bad_copy(topic, first, kind) for kind in kinds]
 
     def write(self, topic: str, partition: int, kind: str | None) -> None:
@@ -252,7 +267,10 @@ class BadRecords:
         self._write(topic, [self._bad_copy(topic, Seed(None, _KEY, [], partition, None), kind)], aborted=False)
 
     def hides(self, record: Record) -> bool:
-        """True for a bad record. For the explorer also for a copy of one, so that the test can check all others."""
+        """Returns True for a bad record.
+
+        For the explorer also for a copy of one, so that the test can check all others.
+        """
         is_copy = self.await_results is not None and any(
             record.topic != topic and (record.key == _KEY or (record.key, record.value) == (None, value))
             for topic, value in self._values
@@ -261,10 +279,16 @@ class BadRecords:
 
     def forget(self) -> None:
         """Clears the state for the next test."""
-        self.waiting, self.seeded, self._values = [], {}, []
+        self.waiting = []
+        self.seeded = {}
+        self._values = []
 
     def _bad_copy(self, topic: str, good: Seed, kind: str | None) -> Seed:
-        """It gets another key, because a null with the same key would be a valid tombstone."""
-        value, key = VALUES[kind or "malformed"], None if good.key is None else _KEY
+        """Returns a bad copy of a good record.
+
+        It gets another key, because a null with the same key would be a valid tombstone.
+        """
+        value = VALUES[kind or "malformed"]
+        key = None if good.key is None else _KEY
         self._values.append((topic, value))
         return good._replace(value=value, key=key, headers=[*good.headers, (HEADER, b"")])

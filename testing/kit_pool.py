@@ -139,13 +139,13 @@ class KitPool:
 
     def _running(self, options: ClusterOptions) -> Kit | None:
         with self._lock:
-            return next((kit for each, kit in self._kits if each == options), None)
+            return next((kit for kit_options, kit in self._kits if kit_options == options), None)
 
     def _shared(self, options: ClusterOptions) -> Kit:
         with self._lock:
             kit = self._running(options) or self._start(options)
-            self._kits = [*(each for each in self._kits if each[1] is not kit), (options, kit)]
-            for _, unused in [each for each in self._kits if each[0] != self.options][:-_OTHERS_MAX]:
+            self._kits = [*(entry for entry in self._kits if entry[1] is not kit), (options, kit)]
+            for _, unused in [entry for entry in self._kits if entry[0] != self.options][:-_OTHERS_MAX]:
                 self._remove(unused)
             return kit
 
@@ -190,11 +190,11 @@ class KitPool:
 
     def _remove(self, kit: Kit) -> None:
         with self._lock:
-            self._kits = [each for each in self._kits if each[1] is not kit]
+            self._kits = [entry for entry in self._kits if entry[1] is not kit]
         kit._close()
 
     def _for_relay(self) -> Kit | None:
-        """The kit of the default cluster, unless it cannot be started."""
+        """Returns the kit of the default cluster, unless it cannot be started."""
         with self._lock:
             if (self._is_closed or self._start_error is not None) and self._running(self.options) is None:
                 return None

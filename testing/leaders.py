@@ -42,8 +42,8 @@ def move_leader(client: KitClient, partition: TopicPartition, to: int | None, ti
 
 def _described(client: KitClient, partition: TopicPartition) -> PartitionInfo | NotYet:
     [topic] = client.admin.describe_topics([partition.topic])
-    found = topic.partitions[partition.partition]
-    return NotYet("it has none") if found.leader is None else found
+    description = topic.partitions[partition.partition]
+    return NotYet("it has none") if description.leader is None else description
 
 
 def _successor(client: KitClient, partition: PartitionInfo) -> int:

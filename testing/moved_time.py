@@ -126,7 +126,10 @@ class AsyncMovedTime(Twin[MovedTime]):
 
 
 def duration_ms_of(duration: timedelta | None, **parts: float) -> int:
-    """:raises TypeError, ValueError: it is no duration by which time can move"""
+    """Converts a duration to milliseconds.
+
+    :raises TypeError, ValueError: it is no duration by which time can move
+    """
     if duration is not None and not isinstance(duration, timedelta):
         raise TypeError(f"name the unit, as in advance(seconds={duration!r}), or pass a timedelta")
     for unit, amount in parts.items():
@@ -145,7 +148,7 @@ def unfinished(results: Results) -> list[str]:
     """
     newest = max(results.values(), key=lambda result: result["metadata_offset"])
     reasons = [
-        f"broker {each} does not answer, and is not fenced" for each in newest["unfenced"] if each not in results
+        f"broker {broker} does not answer, and is not fenced" for broker in newest["unfenced"] if broker not in results
     ]
     for broker, result in results.items():
         if broker in newest["unfenced"]:
@@ -156,9 +159,9 @@ def unfinished(results: Results) -> list[str]:
 
 
 def _log_ends(marks: Iterable[Mapping[str, Any]]) -> dict[str, list[int]]:
-    """The end of each log according to its leader, or else to the replica that has most."""
-    found = sorted((log, end) for mark in marks for log, end in mark["log_ends"].items())
-    return {log: end for log, (_, *end) in found}
+    """Returns the end of each log according to its leader, or else to the replica that has most."""
+    ends = sorted((log, end) for mark in marks for log, end in mark["log_ends"].items())
+    return {log: end for log, (_, *end) in ends}
 
 
 def _now_ms(results: Results) -> int:

@@ -31,7 +31,10 @@ class ClusterOptions:
                 raise ValueError(f"the number of {name} must be at least 1, not {count!r}")
 
     def marked(self, arguments: tuple[Any, ...], keywords: Mapping[str, Any]) -> ClusterOptions:
-        """Returns the options with those of a mark. :raises ValueError: the mark has others"""
+        """Returns the options with those of a mark.
+
+        :raises ValueError: the mark has others
+        """
         if arguments or not keywords.keys() <= set(_MARK_ARGUMENTS):
             wrong = [*map(repr, arguments), *(f"{name}=" for name in keywords if name not in _MARK_ARGUMENTS)]
             raise ValueError(f"the mark klamm takes {', '.join(f'{n}=' for n in _MARK_ARGUMENTS)}, but not {wrong[0]}")
@@ -49,33 +52,43 @@ class TopicOptions:
 
 
 def parse_settings(lines: Iterable[str]) -> dict[str, str]:
-    """Reads `klamm_settings`. :raises ValueError: a line is not `name=value`"""
+    """Reads `klamm_settings`.
+
+    :raises ValueError: a line is not `name=value`
+    """
     return dict(_pair(line, 'klamm_settings = ["num.partitions=3"]') for line in lines)
 
 
 def parse_variables(lines: Iterable[str]) -> dict[str, str]:
-    """Reads `klamm_env`, and returns a template for each variable. :raises ValueError: a line is not valid"""
+    """Reads `klamm_env`, and returns a template for each variable.
+
+    :raises ValueError: a line is not valid
+    """
     example = f'klamm_env = ["KAFKA_BROKERS", "BROKER_URL=kafka://{KAFKA_PLACEHOLDER}"]'
-    found = dict(_pair(line if "=" in line else f"{line}={KAFKA_PLACEHOLDER}", example, line) for line in lines)
+    templates = dict(_pair(line if "=" in line else f"{line}={KAFKA_PLACEHOLDER}", example, line) for line in lines)
     # A variable that the kit sets anyway keeps its meaning.
     return {
-        name: USUAL_VARIABLES.get(name, each) if each == KAFKA_PLACEHOLDER else each for name, each in found.items()
+        name: USUAL_VARIABLES.get(name, template) if template == KAFKA_PLACEHOLDER else template
+        for name, template in templates.items()
     }
 
 
 def parse_topics(lines: Iterable[str]) -> list[TopicOptions]:
-    """Reads `klamm_topics`. :raises ValueError: a line is not a name, followed by any `name=value`"""
+    """Reads `klamm_topics`.
+
+    :raises ValueError: a line is not a name, followed by any `name=value`
+    """
     example = 'klamm_topics = ["invoices", "orders partitions=3 cleanup.policy=compact"]'
-    found = []
+    topics = []
     for line in lines:
         name, *rest = line.split() or [""]
-        settings = dict(_pair(each, example, line) for each in rest)
-        counts = [settings.pop(each, None) for each in ("partitions", "replicas")]
+        settings = dict(_pair(word, example, line) for word in rest)
+        counts = [settings.pop(key, None) for key in ("partitions", "replicas")]
         if not _NAME.fullmatch(name) or not all(count is None or count.isdecimal() for count in counts):
             raise _not_valid(line, example)
         partitions, replicas = (None if count is None else int(count) for count in counts)
-        found.append(TopicOptions(name, partitions, replicas, settings))
-    return found
+        topics.append(TopicOptions(name, partitions, replicas, settings))
+    return topics
 
 
 def _pair(text: str, example: str, line: str | None = None) -> tuple[str, str]:

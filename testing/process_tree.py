@@ -103,10 +103,10 @@ class ProcessTree:
             os.killpg(self.pid, number)
 
     def _processes(self) -> list[psutil.Process]:
-        found = []
+        processes = []
         for pid in set(psutil.pids()) - self._older_pids:
             with contextlib.suppress(psutil.Error, OSError):
                 process = psutil.Process(pid)
                 if os.getpgid(pid) == self.pid or self._token in process.environ():
-                    found.append(process)
-        return found
+                    processes.append(process)
+        return processes

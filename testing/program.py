@@ -59,8 +59,11 @@ class Program:
         self._command = shlex.split(command) if isinstance(command, str) else [str(word) for word in command]
         if not self._command:
             raise ValueError("the command is empty")
-        self._env, self._cwd, self._waits = env, cwd, waits
-        self._end_sessions, self._fault_hits = end_sessions, fault_hits
+        self._env = env
+        self._cwd = cwd
+        self._waits = waits
+        self._end_sessions = end_sessions
+        self._fault_hits = fault_hits
         self._output = tempfile.TemporaryFile("a+b", buffering=0)  # noqa: SIM115 (closed by `close`)
         self._last_output = ""
         self._changed = threading.Condition()
@@ -72,7 +75,7 @@ class Program:
         self._crashes_in_a_row = 0
         self._problem: str | None = None
         self._is_reported = False  # True once `check` has raised the problem
-        self.name = " ".join(Path(each).name if os.path.isabs(each) else each.split("\n")[0] for each in self._command)
+        self.name = " ".join(Path(word).name if os.path.isabs(word) else word.split("\n")[0] for word in self._command)
         """The name for messages: the command without its folders."""
         self.restarts_after_crash: Final = restart
         """What `klamm.run` got as `restart`."""
@@ -114,7 +117,9 @@ class Program:
             if self._is_closed:
                 raise ProgramError(f"`{self.name}` has ended with its test; call klamm.run again")
             if self._tree is None:
-                self._crashes_in_a_row, self._problem, self._is_reported = 0, None, False
+                self._crashes_in_a_row = 0
+                self._problem = None
+                self._is_reported = False
                 self._spawn()
 
     def kill(self) -> None:
@@ -156,7 +161,10 @@ class Program:
         return self._waits.wait_for(look, f"the end of `{self.name}`", timeout_s)
 
     def wait_for_output(self, text: str, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
-        """Waits until `output` contains the text. :raises WaitTimeoutError: shows the last output"""
+        """Waits until `output` contains the text.
+
+        :raises WaitTimeoutError: shows the last output
+        """
         __tracebackhide__ = True
         self._waits.wait_for(
             lambda: None if text in self.output else NotYet(self.last_output()),
@@ -165,7 +173,9 @@ class Program:
         )
 
     def crash(self, while_down: Callable[[], None]) -> None:
-        """For the fault `kill`: kills it, calls the function, and starts it again if it is restarted after a crash."""
+        """Carries out the fault `kill`: kills the program, calls the function, and restarts the program as after a
+        crash.
+        """
         with self._changed:
             if (tree := self._tree) is not None:
                 self._while_down = while_down
@@ -176,7 +186,7 @@ class Program:
 
     @contextlib.contextmanager
     def second_copy(self) -> Iterator[Program]:
-        """For the fault `second_copy`: runs the same command during the block. Its output is added to this one's."""
+        """Runs the same command during the block, for the fault `second_copy`. Its output is added to this one's."""
         copy = Program(
             self._command,
             env=self._env,
@@ -202,7 +212,10 @@ class Program:
         return tree.ports() if (tree := self._tree) else set()
 
     def check(self) -> None:
-        """:raises ProgramError: it has crashed, and is not started again"""
+        """Checks that the program has not crashed for good.
+
+        :raises ProgramError: it has crashed, and is not started again
+        """
         __tracebackhide__ = True
         if (problem := self._problem) and (self.restarts_after_crash or not self._is_awaited):
             self._is_reported = True
@@ -230,7 +243,9 @@ class Program:
             tree = ProcessTree(self._command, env=self._env, cwd=self._cwd, output=self._output)
         except OSError as error:
             raise ProgramError(f"cannot start `{self.name}`: {error.strerror}: {error.filename}") from None
-        self._tree, self._is_wanted, self.exit_code = tree, True, None
+        self._tree = tree
+        self._is_wanted = True
+        self.exit_code = None
         self.has_finished = False
         threading.Thread(target=self._watch, args=(tree, hits), name="klamm-program", daemon=True).start()
 
@@ -257,7 +272,8 @@ class Program:
                 self._note_end(code, hits_at_start)
 
     def _note_end(self, code: int, hits_at_start: int) -> None:
-        is_fault, self._while_down = self._while_down is not None, None
+        is_fault = self._while_down is not None
+        self._while_down = None
         is_crash = self._is_wanted and code != 0 and not is_fault
         how = f"exit code {code}" if code >= 0 else f"signal {-code}"
         if not self._is_closed:
@@ -276,7 +292,8 @@ class Program:
             except ProgramError as error:
                 self._problem = str(error)
         self.has_finished = self._is_wanted and code == 0
-        self.exit_code, self._tree = code, None
+        self.exit_code = code
+        self._tree = None
 
     def _count_crash(self, how: str, *, after_fault: bool) -> None:
         """Counts a crash. Exiting after a fault is a valid way to handle it, so only crashes without a fault show that

@@ -29,7 +29,7 @@ class Programs:
     def run(
         self, command: Command, *, restart: bool, env: Mapping[str, object] | None, cwd: str | os.PathLike[str] | None
     ) -> Program:
-        """See `Kit.run`."""
+        """Starts a program, as `Kit.run` describes."""
         # `.venv/bin/pytest` does not activate its environment, yet "python" must be the one with the test's packages.
         path = os.pathsep.join((os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)))
         variables = {**self.environment(), "PATH": path, **{name: str(value) for name, value in (env or {}).items()}}
@@ -56,10 +56,13 @@ class Programs:
         return {name: value for name, value in variables.items() if value or os.environ.get(name) == ""}
 
     def sender_of(self, request: SeenRequest) -> Program | None:
-        """The program that has sent a request, or else any that runs. Those that are restarted are preferred."""
-        running = [each for each in self.all if each.is_running]
-        running = [each for each in running if each.restarts_after_crash] or running
-        senders = [each for each in running if request.port in each.ports()] if len(running) > 1 else []
+        """Returns the program that has sent a request, or else any that runs.
+
+        Those that are restarted are preferred.
+        """
+        running = [program for program in self.all if program.is_running]
+        running = [program for program in running if program.restarts_after_crash] or running
+        senders = [program for program in running if request.port in program.ports()] if len(running) > 1 else []
         return next(iter(senders or running), None)
 
     def keep(self) -> Callable[[], None]:
@@ -78,7 +81,7 @@ class Programs:
         self._close([program for program in self.all if also_kept or program not in self._kept])
 
     def problems(self) -> Iterator[str]:
-        """The crashes after which a program has stayed down."""
+        """Returns the crashes after which a program has stayed down."""
         for program in self.all:
             try:
                 program.check()
@@ -86,7 +89,7 @@ class Programs:
                 yield str(error)
 
     def outputs(self) -> Iterator[tuple[str, str]]:
-        """A title and the last output of each program."""
+        """Returns a title and the last output of each program."""
         return ((f"Output of `{program.name}`", program.last_output()) for program in self.all)
 
     def _close(self, programs: list[Program]) -> None:

@@ -116,7 +116,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_sessionstart(session: pytest.Session) -> None:
     """Starts the cluster behind a fixed port now, because an existing suite expects a broker that responds at once."""
-    pool, option = _pool(session.config), session.config.option
+    pool = _pool(session.config)
+    option = session.config.option
     if (option.klamm_port or option.klamm_registry_port) and not option.collectonly and not pool.is_elsewhere:
         try:
             with _clear_errors():
@@ -137,7 +138,8 @@ def _pool(config: pytest.Config) -> KitPool:
         try:
             settings = parse_settings(config.getini("klamm_settings"))
             options = ClusterOptions(*_size(config), settings, bucket=config.getini("klamm_bucket"))
-            topics, variables = parse_topics(config.getini("klamm_topics")), parse_variables(config.getini("klamm_env"))
+            topics = parse_topics(config.getini("klamm_topics"))
+            variables = parse_variables(config.getini("klamm_env"))
         except (ValueError, TypeError) as error:
             raise pytest.UsageError(f"klamm: {error}") from None
         pool = config.stash[_POOL] = KitPool(options, topics, variables)
@@ -165,7 +167,8 @@ def _option(config: pytest.Config, name: str) -> Any:
 
 
 def _size(config: pytest.Config) -> tuple[int, int]:
-    brokers, controllers = _option(config, "klamm_brokers"), _option(config, "klamm_controllers")
+    brokers = _option(config, "klamm_brokers")
+    controllers = _option(config, "klamm_controllers")
     return 3 if brokers is None else brokers, 1 if controllers is None else controllers
 
 
@@ -185,7 +188,9 @@ def _environment(variables: Mapping[str, str]) -> Iterator[None]:
 
 @pytest.fixture
 def klamm(_klamm_kit: Kit) -> Kit:
-    """A running cluster, and the calls to seed it, read it, wait for it and break it. See docs/testing/index.md.
+    """Provides a running cluster, and the calls to seed it, read it, wait for it and break it.
+
+    See docs/testing/index.md.
 
     Tests share the cluster. After each, it is healed, and its topics, groups and schemas are deleted. If it
     cannot be healed, pytest warns, and the next test gets a new one.
@@ -195,13 +200,16 @@ def klamm(_klamm_kit: Kit) -> Kit:
 
 @pytest.fixture
 def klamm_cluster(_klamm_kit: Kit) -> LocalCluster:
-    """The same as `klamm.cluster`."""
+    """Provides `klamm.cluster`."""
     return _klamm_kit.cluster
 
 
 @pytest.fixture(scope="session")
 def klamm_session(pytestconfig: pytest.Config) -> Iterator[Kit]:
-    """The kit of `klamm`, for a fixture with a wider scope. What that fixture creates stays as long as it lives."""
+    """Provides the kit of `klamm` to a fixture with a wider scope.
+
+    What that fixture creates stays as long as it lives.
+    """
     with _clear_errors():
         kit = _pool(pytestconfig).default()
     with _environment(kit.environment()):
@@ -220,7 +228,8 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
             for mark in reversed(list(request.node.iter_markers("klamm"))):
                 options = options.marked(mark.args, mark.kwargs)
             kit = stack.enter_context(pool.acquire(options))
-        request.node.stash[KIT], request.node.stash[_LOG_SIZES] = kit, log_sizes(kit.cluster.layout.members)
+        request.node.stash[KIT] = kit
+        request.node.stash[_LOG_SIZES] = log_sizes(kit.cluster.layout.members)
         if options != pool.options and "klamm_session" in request.fixturenames:
             message = "the mark klamm gives this test another cluster than the one that its fixtures get from"
             request.node.warn(pytest.PytestWarning(f"{message} klamm_session"))
@@ -310,7 +319,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
             kit._watch.take_problems(with_crashes=False)  # they may only follow from the failure
             report.sections += [("Warnings about clients", text) for text in [warning_report.text_of(report)] if text]
         elif reasons := [*kit._take_problems(), *warned]:
-            report.outcome, report.longrepr = "failed", "\n".join(reasons)
+            report.outcome = "failed"
+            report.longrepr = "\n".join(reasons)
             vars(report).pop("wasxfail", None)  # with it, pytest would show a failure and exit with 0
     if report.failed and report.when != "teardown":
         # The error about a crashed program already ends with its output.
@@ -321,14 +331,14 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Shows the warnings about clients of all tests."""
-    if lines := list(warning_report.summary(each for kind in terminalreporter.stats.values() for each in kind)):
+    if lines := list(warning_report.summary(report for kind in terminalreporter.stats.values() for report in kind)):
         terminalreporter.section("Klamm's warnings about clients", yellow=True)
         for line in lines:
             terminalreporter.line(line)
 
 
 def _sections(item: pytest.Item, kit: Kit) -> Iterator[tuple[str, str]]:
-    """The titles and texts for the report of a failed test. Empty ones are left out."""
+    """Returns the titles and texts for the report of a failed test. Empty ones are left out."""
     from ..deploy.machine.node_warnings import warnings_since
 
     yield "Warnings of Klamm's nodes", "\n".join(warnings_since(kit.cluster.layout.members, item.stash[_LOG_SIZES]))

@@ -16,12 +16,12 @@ from uuid import UUID
 
 
 def is_model(value: Any) -> bool:
-    """True for an instance of a pydantic model."""
+    """Returns True for an instance of a pydantic model."""
     return hasattr(type(value), "model_dump")
 
 
 def is_message(value: Any) -> bool:
-    """True for a Protobuf message."""
+    """Returns True for a Protobuf message."""
     return hasattr(type(value), "SerializeToString")
 
 
@@ -37,7 +37,7 @@ def plain(value: Any, *, as_json: bool = False) -> Any:
 
         value = msgspec.to_builtins(value, builtin_types=(bytes, bytearray, date, datetime, time, Decimal, UUID))
     elif dataclasses.is_dataclass(value) and not isinstance(value, type):
-        value = {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
+        value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     match value:
         case Enum():
             return plain(value.value, as_json=as_json)

@@ -47,7 +47,10 @@ class Record:
 
     @property
     def text(self) -> str:
-        """The value as UTF-8. :raises ValueError: it is not, or the record is a tombstone"""
+        """The value as UTF-8.
+
+        :raises ValueError: it is not, or the record is a tombstone
+        """
         if self.value is None:
             raise ValueError(f"{self!r} is a tombstone and has no text; check `record.value is None` first")
         try:
@@ -57,7 +60,10 @@ class Record:
 
     @property
     def json(self) -> Any:
-        """The value as JSON; None for a tombstone. :raises ValueError: it is not JSON"""
+        """The value as JSON; None for a tombstone.
+
+        :raises ValueError: it is not JSON
+        """
         try:
             return None if self.value is None else json.loads(self.value)
         except ValueError as error:
@@ -116,7 +122,10 @@ def seeds(
     encode: Encode | None = None,
     encode_key: Encode | None = None,
 ) -> list[Seed]:
-    """The arguments are those of `Topic.seed`. :raises TypeError: one of them cannot be used"""
+    """Returns the records to write for these values. The arguments are those of `Topic.seed`.
+
+    :raises TypeError: one of them cannot be used
+    """
     if isinstance(values, str | bytes | bytearray | Mapping) or is_model(values) or not isinstance(values, Iterable):
         raise TypeError(f"seed takes a list of values; for one record, write seed([{_short(values)}])")
     if isinstance(key, list | tuple | range):
@@ -136,7 +145,9 @@ def seeds(
 
 
 def to_bytes(content: Any, encode: Encode | None = None) -> bytes | None:
-    """Bytes and None stay as they are. Without `encode`, a Protobuf message is serialized, text becomes UTF-8, and
+    """Encodes a value for a record.
+
+    Bytes and None stay as they are. Without `encode`, a Protobuf message is serialized, text becomes UTF-8, and
     everything else JSON. A single UUID, Decimal or time counts as text.
     """
     if content is None:

@@ -37,7 +37,10 @@ class RecordSchemas:
     def encoder(
         self, subject: str, source: SchemaSource, schema_type: str | None, message: str = ""
     ) -> Callable[[Any], bytes]:
-        """Registers a schema, or for "latest" gets it. :raises ValueError: the registry refuses that"""
+        """Registers a schema, or for "latest" gets it.
+
+        :raises ValueError: the registry refuses that
+        """
         __tracebackhide__ = True
         check_registry_extra()  # first, because these imports need it
         from ..client.serialization.models import model_of
@@ -54,7 +57,8 @@ class RecordSchemas:
                 schema = Resolver(client).schema(schema_id, subject)
             elif source == LATEST:
                 version = get_version(client, subject)
-                schema_id, schema = version.id, version.schema
+                schema_id = version.id
+                schema = version.schema
             else:
                 schema = schema_of(source, schema_type)
                 body = {"schema": schema.text, "schemaType": schema.type}
@@ -74,7 +78,7 @@ class RecordSchemas:
         return encode
 
     def decode(self, record: Record, part: Part) -> Any:
-        """See `Record.decoded`."""
+        """Decodes a key or value, as `Record.decoded` describes."""
         __tracebackhide__ = True
         check_registry_extra()
         from ..schemas.registry_client import RegistryError
@@ -99,7 +103,7 @@ class RecordSchemas:
         return self._registry.client()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A record that is pickled keeps its content, and loses its registry."""
+        """Leaves the registry out when a record is pickled."""
         return RecordSchemas, (None,)
 
     def __deepcopy__(self, memo: object) -> RecordSchemas:

@@ -23,8 +23,9 @@ class Relay:
     """Passes each connection on to a broker."""
 
     def __init__(self, ports: Callable[[], Sequence[int]], port: int = 0) -> None:
-        """`ports` is called for each connection, and may be slow. The connection goes to the first port that accepts
-        it.
+        """Begins to listen.
+
+        `ports` is called for each connection, and may be slow. The connection goes to the first port that accepts it.
 
         A fixed `port` is served at both addresses of "localhost", so that no client reaches another program there.
 
@@ -79,7 +80,10 @@ class Relay:
 
 
 def _free_hosts(port: int) -> list[str]:
-    """Returns the addresses of "localhost". :raises DeployError: the port is not free at one of them"""
+    """Returns the addresses of "localhost".
+
+    :raises DeployError: the port is not free at one of them
+    """
     PortReservation(_HOST, port).close()
     try:
         PortReservation(_IPV6_HOST, port).close()

@@ -55,7 +55,7 @@ class SchemaCleaner:
         self._retired = RetiredSchemas()
 
     def keep(self) -> Callable[[], None]:
-        """`clean` leaves alone what the registry has now, until the returned function is called."""
+        """Protects what the registry has now from `clean`, until the returned function is called."""
         kept = self._repeat(self._snapshot, "a description of the schema registry") or _Kept()
         self._kept.append(kept)
         return lambda: self._kept.remove(kept)
@@ -77,22 +77,22 @@ class SchemaCleaner:
 
     def _snapshot(self) -> _Kept:
         self._read_log()
-        found = {each: self._client.registry.client().find(path_of(*each)) for each in self._settings}
-        return _Kept(self._versions(), {each: value for each, value in found.items() if value})
+        values = {setting: self._client.registry.client().find(path_of(*setting)) for setting in self._settings}
+        return _Kept(self._versions(), {setting: value for setting, value in values.items() if value})
 
     def _clean(self) -> None:
         kept = self._kept[-1]
         self._read_log()
         if self._last_cleaned == (self._position, kept):
             return
-        for setting in sorted(self._settings, key=lambda each: each[0] != "mode"):  # a mode can forbid the rest
+        for setting in sorted(self._settings, key=lambda setting: setting[0] != "mode"):  # a mode can forbid the rest
             self._delete(*setting)
         versions = self._versions()
         for level in self._kept:  # a test can replace or delete a version, and the next one can take its number
             level.versions.intersection_update(versions)
         self._remove(versions - kept.versions)
         for setting, value in sorted(kept.settings.items()):  # modes come last
-            body = {"compatibility" if key == "compatibilityLevel" else key: each for key, each in value.items()}
+            body = {"compatibility" if key == "compatibilityLevel" else key: content for key, content in value.items()}
             self._client.registry.client().request("PUT", path_of(*setting), body, force=True)
         self._settings = set(kept.settings)
         self._read_log()
@@ -151,7 +151,8 @@ class SchemaCleaner:
 def _setting_of(key: bytes | None) -> Setting | None:
     try:
         fields = json.loads(key or b"")
-        kind, subject = fields["keytype"].lower(), fields.get("subject")
+        kind = fields["keytype"].lower()
+        subject = fields.get("subject")
     except (ValueError, KeyError, TypeError, AttributeError):  # a test has written it
         return None
     return (kind, *filter(None, [subject])) if kind in ("config", "mode") else None
@@ -175,20 +176,21 @@ class RetiredSchemas:
         """Copies these versions. Call it before they are deleted."""
         copies: _Copies = {}
         for version in sorted(doomed):
-            found, context = _get(registry, version), context_of(version[0])
-            key = context, found["id"]
+            stored = _get(registry, version)
+            context = context_of(version[0])
+            key = context, stored["id"]
             if key in self._done or key in self._waiting:
                 continue
             # A copy has the same id, unless the registry takes it for another spelling of an earlier one.
             try:
-                if not found.get("references") and _copy(registry, context, version, copies)["id"] == found["id"]:
+                if not stored.get("references") and _copy(registry, context, version, copies)["id"] == stored["id"]:
                     self._done.add(key)
                     continue
             except RegistryError as error:
                 if error.code != _INVALID_SCHEMA:  # only an import accepts it
                     raise
-            kept = {name: found.get(name) for name in ("id", "metadata", "ruleSet")}
-            self._waiting[key] = _body(registry, context, found, copies) | kept
+            kept = {name: stored.get(name) for name in ("id", "metadata", "ruleSet")}
+            self._waiting[key] = _body(registry, context, stored, copies) | kept
 
     def finish(self, registry: RegistryClient) -> None:
         """Imports the schemas with references again. Call it after the versions were deleted permanently, which frees
@@ -212,22 +214,24 @@ def _get(registry: RegistryClient, version: Version) -> dict[str, Any]:
 
 def _copy(registry: RegistryClient, context: str, version: Version, copies: _Copies) -> dict[str, Any]:
     if (context, version) not in copies:
-        if all(each != context for each, _ in copies):
+        if all(copied_context != context for copied_context, _ in copies):
             registry.request("PUT", path_of("config", context + RETIRED), _ACCEPT_ALL)
         body = _body(registry, context, _get(registry, version), copies)
         copies[context, version] = registry.request("POST", path_of("subjects", context + RETIRED, "versions"), body)
     return copies[context, version]
 
 
-def _body(registry: RegistryClient, context: str, found: dict[str, Any], copies: _Copies) -> dict[str, Any]:
+def _body(registry: RegistryClient, context: str, stored: dict[str, Any], copies: _Copies) -> dict[str, Any]:
     references = []
-    for each in found.get("references") or ():
-        target = qualified(each["subject"], context_of(found["subject"])), each["version"]
-        references.append(each | {"subject": RETIRED, "version": _copy(registry, context, target, copies)["version"]})
-    metadata = found.get("metadata") or {}  # without it, that of the version before would be inherited
+    for reference in stored.get("references") or ():
+        target = qualified(reference["subject"], context_of(stored["subject"])), reference["version"]
+        references.append(
+            reference | {"subject": RETIRED, "version": _copy(registry, context, target, copies)["version"]}
+        )
+    metadata = stored.get("metadata") or {}  # without it, that of the version before would be inherited
     return {
-        "schema": found["schema"],
-        "schemaType": found["schemaType"],
+        "schema": stored["schema"],
+        "schemaType": stored["schemaType"],
         "metadata": metadata,
         "ruleSet": {},
         "references": references,

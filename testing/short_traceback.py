@@ -19,13 +19,15 @@ def shorten(error: pytest.ExceptionInfo[BaseException]) -> None:
     from ..proto.errors import KafkaError
 
     frames = error.traceback
-    own = list(itertools.takewhile(lambda each: _is_klamm(each.frame.f_globals.get("__name__", "")), reversed(frames)))
+    own = list(
+        itertools.takewhile(lambda entry: _is_klamm(entry.frame.f_globals.get("__name__", "")), reversed(frames))
+    )
     if not 0 < len(own) < len(frames) or not any(map(Path(own[-1].path).is_relative_to, _KIT_FOLDERS)):
         return
     is_raised = own[0].frame.code.fullsource is not None and str(own[0].statement).lstrip().startswith("raise ")
     if is_raised and error.errisinstance((ValueError, TypeError, KeyError, DeployError, KafkaError)):
-        for each in own:
-            each.frame.f_locals["__tracebackhide__"] = True
+        for entry in own:
+            entry.frame.f_locals["__tracebackhide__"] = True
 
 
 def _is_klamm(module: str) -> bool:

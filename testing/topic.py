@@ -198,16 +198,17 @@ class Topic:
         ensure_topic(client, self.name, settings={"remote.storage.enable": True})
         wait_for(client.look_for_markers, "the markers of transactions", timeout_s)
         bounds = [
-            wait_for(partial(client.bounds, it), f"{it}'s leader", timeout_s) for it in self._partitions(timeout_s)
+            wait_for(partial(client.bounds, partition), f"{partition}'s leader", timeout_s)
+            for partition in self._partitions(timeout_s)
         ]
-        arguments = {"topic": self.name, "ends": [each.last_stable_offset for each in bounds]}
+        arguments = {"topic": self.name, "ends": [log.last_stable_offset for log in bounds]}
         settle(client.cluster, "bucket_move", arguments, f"topic {self.name!r} to move to the bucket", timeout_s)
 
     def _partitions(self, timeout_s: float) -> list[TopicPartition]:
         """Returns the topic's partitions. If the topic was deleted, for example by `Kit.reset`, it is created again."""
-        found = wait_for(lambda: described(self._client, self.name), "a broker", timeout_s)
-        found = found or ensure_topic(self._client, self.name)
-        return [TopicPartition(self.name, each.partition) for each in found.partitions]
+        topic = wait_for(lambda: described(self._client, self.name), "a broker", timeout_s)
+        topic = topic or ensure_topic(self._client, self.name)
+        return [TopicPartition(self.name, partition.partition) for partition in topic.partitions]
 
     def _check_partition(self, partition: object, count: int) -> None:
         if partition not in range(count):
@@ -256,7 +257,9 @@ class TopicReader:
         the first.
         """
         topic = described(self._client, self._name)
-        partitions = [TopicPartition(self._name, each.partition) for each in topic.partitions] if topic else []
+        partitions = (
+            [TopicPartition(self._name, partition.partition) for partition in topic.partitions] if topic else []
+        )
         for partition in partitions:
             if (behind := self._read(partition)) is not None:
                 return behind
@@ -280,8 +283,8 @@ class TopicReader:
                 end = self._open[partition] = stable
         records = self._records.setdefault(partition, [])
         while (position := max(self._positions.get(partition, 0), bounds.log_start_offset)) < end:
-            found, self._positions[partition] = self._client.fetch(partition, position, committed=self._committed)
-            records += [record for record in found if not self._client.bad_records.hides(record)]
+            fetched, self._positions[partition] = self._client.fetch(partition, position, committed=self._committed)
+            records += [record for record in fetched if not self._client.bad_records.hides(record)]
             if self._positions[partition] <= position:
                 return NotYet(f"{partition}: the leader returns nothing at offset {position} of {end}")
         return None
@@ -307,10 +310,10 @@ def ensure_topic(
         if number is not None and (not isinstance(number, int) or number < 1):
             raise ValueError(f"{argument} must be a whole number of at least 1, not {number!r}")
     configs = as_texts(settings or {})
-    found = wait_for(partial(described, client, name), "a broker")
-    if found is not None and partitions in (None, len(found.partitions)) and replicas is None and not configs:
-        return found
-    if found is not None or not _create(client, NewTopic(name, partitions or -1, replicas or -1, {}, configs)):
+    topic = wait_for(partial(described, client, name), "a broker")
+    if topic is not None and partitions in (None, len(topic.partitions)) and replicas is None and not configs:
+        return topic
+    if topic is not None or not _create(client, NewTopic(name, partitions or -1, replicas or -1, {}, configs)):
         _alter(client, _known(client, name), partitions, replicas, configs)
     client.await_metadata()
     return _known(client, name)
@@ -331,7 +334,8 @@ def _known(client: KitClient, name: str) -> TopicInfo:
 def _alter(
     client: KitClient, topic: TopicInfo, partitions: int | None, replicas: int | None, configs: Mapping[str, str]
 ) -> None:
-    has_partitions, has_replicas = len(topic.partitions), len(topic.partitions[0].replicas)
+    has_partitions = len(topic.partitions)
+    has_replicas = len(topic.partitions[0].replicas)
     if (partitions or has_partitions) < has_partitions or replicas not in (None, has_replicas):
         raise ValueError(
             f"topic {topic.name!r} exists with partitions={has_partitions} and replicas={has_replicas}; partitions can "

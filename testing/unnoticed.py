@@ -52,8 +52,11 @@ class Watch:
         """Returns the findings, and forgets them. Without `with_crashes`, threads count only for failed assertions."""
         if self._has_failed_call:
             gc.collect()  # asyncio reports the error of a task only when the task is freed
-        calls, errors = list(self._calls.values()), self._errors
-        self._calls, self._errors, self._has_failed_call = {}, [], False
+        calls = list(self._calls.values())
+        errors = self._errors
+        self._calls = {}
+        self._errors = []
+        self._has_failed_call = False
         unfinished = filter(None, (problem() for problem in calls))
         return [*unfinished, *(text for text, is_check in errors if is_check or with_crashes)]
 
@@ -76,7 +79,9 @@ class Watch:
 
 def expect_await(name: str) -> Callable[[], object]:
     """Fails the test unless the returned function is called. The message names the line that called the caller."""
-    calls, key, message = _ACTIVE[-1]._calls if _ACTIVE else {}, object(), _never_awaited(name, _place())
+    calls = _ACTIVE[-1]._calls if _ACTIVE else {}
+    key = object()
+    message = _never_awaited(name, _place())
     calls[key] = lambda: message
     return lambda: calls.pop(key, None)
 
@@ -91,7 +96,8 @@ def must_await(
     def call(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Coroutine[Any, Any, T]:
         if not _ACTIVE:
             return function(*args, **kwargs)
-        watch, place = _ACTIVE[-1], _place()
+        watch = _ACTIVE[-1]
+        place = _place()
 
         async def run() -> T:
             __tracebackhide__ = True
@@ -120,7 +126,7 @@ def must_await(
 
 
 def _is_check(error: BaseException | None) -> bool:
-    """`pytest.fail` and `pytest.raises` do not raise an AssertionError."""
+    """Returns True if the error is a failed check. `pytest.fail` and `pytest.raises` do not raise an AssertionError."""
     pytest = sys.modules.get("pytest")
     return isinstance(error, AssertionError) or (pytest is not None and isinstance(error, pytest.fail.Exception))
 

@@ -76,27 +76,27 @@ class Waits(WaitLimits):
     def wait_for(
         self, look: Callable[[], T | NotYet], what: str, timeout_s: float = WAIT_SECONDS_MAX, rest: Rest = pause
     ) -> T:
-        """See the function `wait_for`."""
+        """Waits like the function `wait_for`, within this kit's limits."""
         __tracebackhide__ = True
         return wait_for(self._checked(look), what, min(timeout_s, self.timeout_s_max), rest)
 
     def wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
-        """See `Kit.wait_until`."""
+        """Waits as `Kit.wait_until` describes."""
         __tracebackhide__ = True
         return ConditionWait[T](condition, min(timeout_s, self.timeout_s_max), what).run(self._check)
 
     def eventually(self, check: Check[T], timeout_s: float, what: str) -> T:
-        """See `Kit.eventually`."""
+        """Waits as `Kit.eventually` describes."""
         __tracebackhide__ = True
         return AssertionWait[T](check, min(timeout_s, self.timeout_s_max), what).run(self._check)
 
     async def async_wait_until(self, condition: Condition[T], timeout_s: float, what: str) -> T:
-        """See `AsyncKit.wait_until`."""
+        """Waits as `AsyncKit.wait_until` describes."""
         __tracebackhide__ = True
         return await ConditionWait[T](condition, min(timeout_s, self.timeout_s_max), what).run_async(self._check)
 
     async def async_eventually(self, check: Check[T], timeout_s: float, what: str) -> T:
-        """See `AsyncKit.eventually`."""
+        """Waits as `AsyncKit.eventually` describes."""
         __tracebackhide__ = True
         return await AssertionWait[T](check, min(timeout_s, self.timeout_s_max), what).run_async(self._check)
 
@@ -149,7 +149,7 @@ class Twin(Generic[Blocking]):
     """The base of a class whose methods are made by `awaitable`."""
 
     def __init__(self, blocking: Callable[[], Blocking]) -> None:
-        """`blocking` returns the object whose methods are called. It may block, too."""
+        """Wraps a blocking object. `blocking` returns the object whose methods are called. It may block, too."""
         self._blocking = blocking
 
 

@@ -35,10 +35,10 @@ class WarningFinder:
         findings = [BrokerFinding(WarningKind(kind), *rest) for kind, *rest in control.findings()]
         # Most tests would get no warning even if all connections had ended, so the brokers need not be asked about
         # them.
-        everything = frozenset((each.broker, each.connection) for each in requests)
+        everything = frozenset((request.broker, request.connection) for request in requests)
         circumstances = Circumstances(findings, everything, self._signals.last)
         warnings = find_warnings(requests, circumstances)
-        if not any(each.kind in _ABOUT_CONNECTIONS for each in warnings):
+        if not any(warning.kind in _ABOUT_CONNECTIONS for warning in warnings):
             return warnings
         closed = self._closed(requests)
         requests = control.requests()  # again, because a client may have said goodbye just before it disconnected
@@ -46,8 +46,8 @@ class WarningFinder:
 
     def _closed(self, requests: Sequence[SeenRequest]) -> frozenset[tuple[int, int]]:
         # The first request: a broker that was restarted uses the numbers again, and must not answer for the old ones.
-        first = {(each.broker, each.connection): each for each in reversed(requests)}
-        connections = [[each.connection, each.id, each.version is None] for each in first.values()]
+        first = {(request.broker, request.connection): request for request in reversed(requests)}
+        connections = [[request.connection, request.id, request.version is None] for request in first.values()]
         by_broker = self._cluster.control.call(CLOSED_CONNECTIONS, {"connections": connections})
         return frozenset((broker, number) for broker, numbers in by_broker.items() for number in numbers)
 

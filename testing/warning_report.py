@@ -28,7 +28,10 @@ def add_options(parser: pytest.Parser, group: pytest.OptionGroup) -> None:
 
 
 def configure(config: pytest.Config) -> None:
-    """:raises pytest.UsageError: an option is not valid"""
+    """Registers the mark, and checks the options.
+
+    :raises pytest.UsageError: an option is not valid
+    """
     config.addinivalue_line("markers", f"{MARK}(*kinds): leave out these warnings about clients; without any, all")
     if _mode(config) not in MODES:
         raise pytest.UsageError(f"klamm: klamm_warnings is {_mode(config)!r}, but must be one of: {', '.join(MODES)}")
@@ -61,13 +64,15 @@ def check(item: pytest.Item, kit: Kit, report: pytest.TestReport) -> list[str]:
     if _mode(item.config) == "ignore" or report.skipped or any(not mark.args for mark in marks):
         return []
     try:
-        warnings = [each for each in kit.warnings() if each.kind not in allowed]
+        warnings = [warning for warning in kit.warnings() if warning.kind not in allowed]
     except DeployError as error:  # the test has left a cluster that cannot be asked
         return [f"klamm: the clients cannot be checked: {error}"] if _mode(item.config) == "error" else []
-    setattr(report, _ATTRIBUTE, [[each.kind, each.client, each.message, each.remedy] for each in warnings])
+    setattr(
+        report, _ATTRIBUTE, [[warning.kind, warning.client, warning.message, warning.remedy] for warning in warnings]
+    )
     if not warnings or _mode(item.config) != "error":
         return []
-    kinds = ", ".join(f'"{kind}"' for kind in dict.fromkeys(each.kind for each in warnings))
+    kinds = ", ".join(f'"{kind}"' for kind in dict.fromkeys(warning.kind for warning in warnings))
     return [*map(str, warnings), f"If that is intended, mark the test with @pytest.mark.{MARK}({kinds})"]
 
 
@@ -77,16 +82,16 @@ def text_of(report: pytest.TestReport) -> str:
 
 
 def summary(reports: Iterable[object]) -> Iterator[str]:
-    """Lines that show each kind of warning once for each client, with its tests."""
-    found: dict[tuple[str, str], tuple[str, str, dict[str, None]]] = {}
+    """Yields lines that show each kind of warning once for each client, with its tests."""
+    warnings: dict[tuple[str, str], tuple[str, str, dict[str, None]]] = {}
     for report in reports:
         for kind, client, message, remedy in getattr(report, _ATTRIBUTE, ()):
-            tests = found.setdefault((kind, without_serial_number(client)), (message, remedy, {}))[2]
+            tests = warnings.setdefault((kind, without_serial_number(client)), (message, remedy, {}))[2]
             tests[getattr(report, "nodeid", "")] = None
-    for (kind, _), (message, remedy, tests) in found.items():
+    for (kind, _), (message, remedy, tests) in warnings.items():
         yield from list(tests)[:_TESTS_SHOWN_MAX]
         if len(tests) > _TESTS_SHOWN_MAX:
             yield f"and {len(tests) - _TESTS_SHOWN_MAX} more"
         yield from (f"  {kind}: {message}", f"  {remedy}", "")
-    if found:
+    if warnings:
         yield f"To leave out a kind, name it in the mark or in the option {MARK}."

@@ -49,8 +49,8 @@ class StoreWithFaults:
 
     async def list(self, prefix: str) -> AsyncIterator[Listed]:
         await self._reach(prefix)
-        async for each in self._store.list(prefix):
-            yield each
+        async for listed in self._store.list(prefix):
+            yield listed
 
     async def delete(self, key: str) -> None:
         await self._reach(key)
@@ -63,7 +63,8 @@ class StoreWithFaults:
             raise BucketError("the bucket is down (a fault of the test)")
 
     async def _hits(self, kind: str, key: str) -> tuple[ActiveFault, ...]:
-        agent, name = self._agent, Name.of(key)
+        agent = self._agent
+        name = Name.of(key)
         topic = name and self._image().topic_names.get(name.partition.topic_id)
         call = SeenRequest(
             began=0,
@@ -75,7 +76,11 @@ class StoreWithFaults:
             client="",
             partitions=(SeenPartition(topic=topic),) if topic else (),
         )
-        faults = [it for it in agent.faults_for(call) if (it.rule.selector.api, it.rule.action.kind) == (BUCKET, kind)]
+        faults = [
+            fault
+            for fault in agent.faults_for(call)
+            if (fault.rule.selector.api, fault.rule.action.kind) == (BUCKET, kind)
+        ]
         hits = await agent.ask(call, faults, after_work=True) if faults else []
         for fault in hits:
             agent.send("reached", fault.id, call)
@@ -95,11 +100,12 @@ class BucketCommands:
 
     @property
     def is_down(self) -> bool:
-        return any(each.rule.action.kind == "lose_request" for each in self._faults)
+        return any(fault.rule.action.kind == "lose_request" for fault in self._faults)
 
     def _take_faults(self, faults: list[ActiveFault]) -> None:
-        """A fault begins and ends at once: the broker forgets what it has read, and what it knows about damage."""
-        before, self._faults = self._faults, [each for each in faults if each.rule.selector.api == BUCKET]
+        """Applies a change of faults at once: the broker forgets what it has read, and what it knows about damage."""
+        before = self._faults
+        self._faults = [fault for fault in faults if fault.rule.selector.api == BUCKET]
         if before != self._faults:
             self._tiering.start_afresh()
 
@@ -130,7 +136,7 @@ class BucketCommands:
         return waiting
 
     def upload(self, partition: Partition, end: int) -> str | None:
-        """Has a leader upload its records below `end` now. Returns None if that is done, and otherwise why not."""
+        """Makes a leader upload its records below `end` now. Returns None if that is done, and otherwise why not."""
         if partition.remote.is_tiered and partition.remote.end_offset >= end:
             return None
         if (uploader := self._tiering.uploaders.get(partition)) is not None:

@@ -20,7 +20,10 @@ class ClientEvidence:
     """One for each broker of a test cluster."""
 
     def __init__(self, agent: Agent, broker: BrokerContext, is_connected: Callable[[int], bool]) -> None:
-        """`is_connected` is for connections of Kafka's protocol."""
+        """Begins to collect evidence about the broker's clients.
+
+        `is_connected` is for connections of Kafka's protocol.
+        """
         self._agent = agent
         self._broker = broker
         self._is_connected = is_connected

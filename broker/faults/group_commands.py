@@ -49,7 +49,7 @@ class GroupCommands:
 
 
 def _clients(shard: GroupShard, group_id: str) -> dict[str, str]:
-    """The client id of each member, by member id."""
-    found = group_with_members(shard, group_id)
-    members = [] if found is None else found[1].member_timeouts(shard.clock.monotonic_ms())
-    return {each.member_id: each.client_id for each in members if each.client_id is not None}
+    """Returns the client id of each member, by member id."""
+    group = group_with_members(shard, group_id)
+    members = [] if group is None else group[1].member_timeouts(shard.clock.monotonic_ms())
+    return {member.member_id: member.client_id for member in members if member.client_id is not None}

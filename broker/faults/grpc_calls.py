@@ -30,7 +30,7 @@ class UnaryCall:
         self._handle = handle
 
     def fields(self) -> dict[str, Any]:
-        """What the request says, as arguments of `SeenRequest`."""
+        """Returns what the request says, as arguments of `SeenRequest`."""
         return request_fields(self._api, self._request)
 
     def start(self) -> Awaitable[Any]:
@@ -48,7 +48,8 @@ class UnaryCall:
         return rule.fails_whole_response and self._api.name != "Metadata"
 
     async def refuse(self, rule: FaultRule) -> Any:
-        api, request = self._api, self._request
+        api = self._api
+        request = self._request
         if api.name == "Metadata":  # the client needs the brokers in any case
             return self.with_error(await self.start(), rule)
         if self._fails_whole(rule):
@@ -62,7 +63,8 @@ class UnaryCall:
         return response
 
     def with_error(self, response: Any, rule: FaultRule) -> Any:
-        api, error = self._api, error_of(rule)
+        api = self._api
+        error = error_of(rule)
         if isinstance(response, EndedCall):
             return EndedCall.of(error)
         if api.name == "Metadata":
@@ -73,7 +75,10 @@ class UnaryCall:
         return response
 
     def _fails_whole(self, rule: FaultRule) -> bool:
-        """False if the error goes to entries. As in Kafka, it goes to all of them if there is no other place for it."""
+        """Returns False if the error goes to entries.
+
+        As in Kafka, it goes to all of them if there is no other place for it.
+        """
         if not self._api.asked(self._request):
             return True
         # A real broker ends the call if the controllers refuse a whole command.
@@ -87,7 +92,10 @@ class UnaryCall:
         return response
 
     def with_throttle(self, response: Any, pause_ms: int) -> Any:
-        """These responses have no throttle time. The client only notices that its next request waits."""
+        """Returns the response unchanged, because it has no throttle time.
+
+        The client only notices that its next request waits.
+        """
         return response
 
     def describe(self, request: SeenRequest, response: Any) -> SeenRequest:
@@ -101,9 +109,9 @@ def _with_metadata_error(response: broker_pb2.MetadataResponse, rule: FaultRule)
         if rule.selector.partition is None or rule.fails_whole_response:
             failing: list[Any] = [topic] if rule.fails(topic.name, None) else []
         else:
-            failing = [each for each in topic.partitions if rule.fails(topic.name, each.partition)]
-        for each in failing:
-            fail(each, error_of(rule))
+            failing = [partition for partition in topic.partitions if rule.fails(topic.name, partition.partition)]
+        for partition in failing:
+            fail(partition, error_of(rule))
     return response
 
 
@@ -122,9 +130,9 @@ class ProduceCall:
         self._refuse_batch = refuse_batch
 
     def fields(self) -> dict[str, Any]:
-        """What the request says, as arguments of `SeenRequest`."""
+        """Returns what the request says, as arguments of `SeenRequest`."""
         request = self._request
-        partitions = tuple(seen_batch(each.topic, each.partition, each.records) for each in request.partitions)
+        partitions = tuple(seen_batch(batch.topic, batch.partition, batch.records) for batch in request.partitions)
         return {"acks": request.acks, "transactional_id": request.transactional_id or None, "partitions": partitions}
 
     def start(self) -> Awaitable[Outcomes]:
@@ -134,21 +142,22 @@ class ProduceCall:
         return True
 
     def refuse(self, rule: FaultRule) -> Awaitable[Outcomes]:
-        request, refused = self._request, {}
+        request = self._request
+        refused = {}
         rest = broker_pb2.ProduceRequest(
             acks=request.acks, timeout_ms=request.timeout_ms, transactional_id=request.transactional_id
         )
-        for place, each in enumerate(request.partitions):
-            if rule.fails(each.topic, each.partition):
-                refused[place] = self._refuse_batch(each, error_of(rule))
+        for place, batch in enumerate(request.partitions):
+            if rule.fails(batch.topic, batch.partition):
+                refused[place] = self._refuse_batch(batch, error_of(rule))
             else:
-                rest.partitions.append(each)
+                rest.partitions.append(batch)
         return _merged(self._append(rest) if rest.partitions else None, refused)
 
     def with_error(self, response: Outcomes, rule: FaultRule) -> Outcomes:
         failed = ProduceOutcome(error_of(rule), error_of(rule).message)
         results = zip(self._request.partitions, response, strict=True)
-        return [failed if rule.fails(each.topic, each.partition) else done for each, done in results]
+        return [failed if rule.fails(batch.topic, batch.partition) else done for batch, done in results]
 
     def with_throttle(self, response: Outcomes, pause_ms: int) -> Outcomes:
         return response

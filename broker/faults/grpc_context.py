@@ -60,6 +60,7 @@ class DetachedContext:
             self._callbacks.append(callback)
 
     def _end(self, _: object) -> None:
-        callbacks, self._callbacks = self._callbacks or [], None
+        callbacks = self._callbacks or []
+        self._callbacks = None
         for callback in callbacks:
             callback(self)

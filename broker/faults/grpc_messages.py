@@ -76,15 +76,15 @@ class GrpcApi(NamedTuple):
     response_entries: str = ""
 
     def asked(self, request: Any) -> Any:
-        """The entries of a request. Changing them changes the request."""
+        """Returns the entries of a request. Changing them changes the request."""
         return _at(request, self.request_entries)
 
     def answered(self, response: Any) -> Any:
-        """The same for a response."""
+        """Returns the entries of a response."""
         return _at(response, self.response_entries)
 
     def place(self, entry: Any) -> tuple[str | None, int | None]:
-        """The topic and the partition that an entry is about."""
+        """Returns the topic and the partition that an entry is about."""
         if isinstance(entry, str):
             return (entry if self.name == "Metadata" else None), None
         if hasattr(entry, "resource_name"):
@@ -108,7 +108,7 @@ def _at(message: Any, path: str) -> Any:
 
 
 def request_fields(api: GrpcApi, request: Any) -> dict[str, Any]:
-    """What the request says, as arguments of `SeenRequest`. Of several groups or ids, it has the first."""
+    """Returns what the request says, as arguments of `SeenRequest`. Of several groups or ids, it has the first."""
     member = request.offsets if api.name == "TxnOffsetCommit" else request
     group = getattr(member, "group_id", None) or _first(request, "group_ids")
     transactional_id = getattr(request, "transactional_id", None) or _first(request, "transactional_ids")
@@ -126,13 +126,15 @@ def request_fields(api: GrpcApi, request: Any) -> dict[str, Any]:
 
 
 def described(api: GrpcApi, request: SeenRequest, response: Any) -> SeenRequest:
-    """The request with the errors and offsets of its response."""
+    """Returns the request with the errors and offsets of its response."""
     entries = api.answered(response)
-    results = {api.place(each): each for each in entries}
+    results = {api.place(entry): entry for entry in entries}
     # Without partitions, OffsetFetch asks for all offsets of the group.
     asked = request.partitions or (_partitions(api, entries) if api.name == "OffsetFetch" else ())
-    partitions = tuple(_with_result(api, each, results.get((each.topic, each.partition))) for each in asked)
-    number = getattr(response, "error_code", 0) or next((each.error_code for each in entries if each.error_code), 0)
+    partitions = tuple(
+        _with_result(api, partition, results.get((partition.topic, partition.partition))) for partition in asked
+    )
+    number = getattr(response, "error_code", 0) or next((entry.error_code for entry in entries if entry.error_code), 0)
     return replace(
         request,
         partitions=partitions,
@@ -174,11 +176,11 @@ def _with_result(api: GrpcApi, asked: SeenPartition, result: Any) -> SeenPartiti
 
 
 def without(api: GrpcApi, request: Any, selects: Selects) -> Any:
-    """A copy of the request without the selected entries."""
+    """Returns a copy of the request without the selected entries."""
     rest = type(request)()
     rest.CopyFrom(request)
     del api.asked(rest)[:]
-    api.asked(rest).extend(each for each in api.asked(request) if not selects(*api.place(each)))
+    api.asked(rest).extend(entry for entry in api.asked(request) if not selects(*api.place(entry)))
     return rest
 
 
@@ -186,18 +188,18 @@ def add_refused(api: GrpcApi, request: Any, response: Any, error: ErrorCode, sel
     """Adds the entries that `without` has left out to the response, with the error, and in the request's order."""
     entries = api.answered(response)
     order: dict[object, int] = {}
-    for index, each in enumerate(api.asked(request)):
-        order.setdefault(api.place(each), index)
-        if selects(*api.place(each)):
-            fail(entries.add(), error, about=each)
-    entries.sort(key=lambda each: order.get(api.place(each), len(order)))
+    for index, entry in enumerate(api.asked(request)):
+        order.setdefault(api.place(entry), index)
+        if selects(*api.place(entry)):
+            fail(entries.add(), error, about=entry)
+    entries.sort(key=lambda entry: order.get(api.place(entry), len(order)))
 
 
 def fail_entries(api: GrpcApi, response: Any, error: ErrorCode, selects: Selects) -> None:
     """Puts the error in place of the results of the selected entries."""
-    for each in api.answered(response):
-        if selects(*api.place(each)):
-            fail(each, error)
+    for entry in api.answered(response):
+        if selects(*api.place(entry)):
+            fail(entry, error)
 
 
 def fail(message: Any, error: ErrorCode, about: Any = None) -> None:

@@ -60,7 +60,7 @@ class ServiceWithFaults(BrokerService):
                 return await method(request, context)
             client = None if api.name == "SaslAuthenticate" else self._parts.seen_by(context)
             detached = DetachedContext(context)
-            call = UnaryCall(api, request, lambda each: method(each, detached))
+            call = UnaryCall(api, request, lambda passed_on: method(passed_on, detached))
             try:
                 response = await self.serve(self._agent.stream(), api.name, call, client, context)
             except ConnectionCutError:
@@ -74,7 +74,7 @@ class ServiceWithFaults(BrokerService):
     def serve(
         self, stream: Stream, api: str, call: _Call, client: ClientView | None, context: Context, **more: Any
     ) -> asyncio.Future[Any]:
-        """See `Stream.serve`. `more` are fields of `SeenRequest`."""
+        """Serves a call under the faults, as `Stream.serve` does. `more` are fields of `SeenRequest`."""
         peer = context.peer()
         request = SeenRequest(
             began=time.monotonic(),
@@ -97,10 +97,13 @@ class ServiceWithFaults(BrokerService):
         return response
 
     def _keep_throttle(self, peer: str, stream: Stream) -> None:
-        """Each call is a stream of its own, but a throttle holds for the whole connection."""
+        """Remembers the stream's throttle for its peer.
+
+        Each call is a stream of its own, but a throttle holds for the whole connection.
+        """
         now = time.monotonic()
         if stream.throttle is not None and stream.throttle[1] > self._throttles.get(peer, (None, now))[1]:
-            self._throttles = {name: each for name, each in self._throttles.items() if each[1] > now}
+            self._throttles = {name: throttle for name, throttle in self._throttles.items() if throttle[1] > now}
             self._throttles[peer] = stream.throttle
 
     # --- produce ---------------------------------------------------------------------------------------------

@@ -71,7 +71,7 @@ class FaultInjection:
         self._components.share_manager.end_waits()
 
     async def stop_time_travel(self) -> None:
-        """Call this before the logs are closed, because time travel changes them."""
+        """Stops applying moved time. Call this before the logs are closed, because time travel changes them."""
         if self._time_travel is not None:
             await self._time_travel.stop()
 

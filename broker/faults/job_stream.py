@@ -33,7 +33,8 @@ class JobStream:
     def __init__(self, agent: Agent, serve: Serve, real: RealService) -> None:
         self._serve = serve
         self._real = real
-        self._fetches, self._acknowledgements = agent.stream(), agent.stream()  # neither waits for the other
+        self._fetches = agent.stream()
+        self._acknowledgements = agent.stream()  # neither waits for the other
         self._to_service: asyncio.Queue[pb.TakeJobsRequest | None] = asyncio.Queue()
         self._to_client: asyncio.Queue[pb.TakeJobsResponse | BaseException | None] = asyncio.Queue()
         self._joined: asyncio.Future[pb.TakeJobsResponse | EndedCall] = asyncio.get_running_loop().create_future()
@@ -46,7 +47,10 @@ class JobStream:
         self._has_ended = False
 
     async def responses(self, requests: AsyncIterator[pb.TakeJobsRequest]) -> AsyncGenerator[pb.TakeJobsResponse, None]:
-        """:raises ConnectionCutError, EndedCall: a fault or the real service has ended the stream"""
+        """Yields the responses for the client.
+
+        :raises ConnectionCutError, EndedCall: a fault or the real service has ended the stream
+        """
         tasks = [asyncio.create_task(self._read_client(requests)), asyncio.create_task(self._read_service())]
         for task in tasks:
             task.add_done_callback(self._pass_on_failure)
@@ -78,7 +82,7 @@ class JobStream:
                 rest.ClearField("acknowledgements")
                 self._to_service.put_nowait(rest)
             if asked := request.acknowledgements:
-                known = (each.job_id for each in asked if each.job_id in self._places)
+                known = (acknowledgement.job_id for acknowledgement in asked if acknowledgement.job_id in self._places)
                 call = AcknowledgeCall(asked, {job_id: self._places[job_id] for job_id in known}, self._acknowledge)
                 self._exchange(self._acknowledgements, "ShareAcknowledge", call)
         if self._acknowledgements.last is not None:  # a fault may keep it waiting
@@ -107,7 +111,7 @@ class JobStream:
         finally:
             self._has_ended = True
             self._joined.cancel()
-            for result in (each for line in self._awaited.values() for each in line):
+            for result in (future for line in self._awaited.values() for future in line):
                 result.cancel()
         await self._drain()
         self._to_client.put_nowait(end)
@@ -139,7 +143,7 @@ class JobStream:
             self._pass_on_stopped()
 
     def _pass_on_stopped(self) -> None:
-        """It must not overtake jobs that a fault keeps waiting."""
+        """Passes on the response `stopped`, behind any jobs that a fault keeps waiting."""
         stopped = pb.TakeJobsResponse(stopped=True)
         if self._last_jobs is None:
             self._to_client.put_nowait(stopped)
@@ -158,11 +162,11 @@ class JobStream:
         self._last_jobs = self._exchange(self._fetches, "ShareFetch", call)
 
     def _acknowledge(self, acknowledgements: Sequence[pb.Acknowledgement]) -> Awaitable[Results]:
-        """The result is cancelled if the real service ends first."""
+        """Sends acknowledgements to the real service. The result is cancelled if the real service ends first."""
         loop = asyncio.get_running_loop()
         results: list[asyncio.Future[pb.AcknowledgementResult]] = [loop.create_future() for _ in acknowledgements]
-        for each, result in zip(acknowledgements, results, strict=True):
-            self._awaited[each.job_id, each.outcome].append(result)
+        for acknowledgement, result in zip(acknowledgements, results, strict=True):
+            self._awaited[acknowledgement.job_id, acknowledgement.outcome].append(result)
             if self._has_ended:
                 result.cancel()
         if acknowledgements:
@@ -170,9 +174,12 @@ class JobStream:
         return asyncio.gather(*results)
 
     async def _return_unsent(self, reading_service: asyncio.Task[None]) -> None:
-        """It also closes the client's side, or the real service would send the same jobs again."""
+        """Gives back the jobs that never reached the client.
+
+        It also closes the client's side, or the real service would send the same jobs again.
+        """
         if self._unsent and not self._has_ended:
-            returned = [pb.Acknowledgement(job_id=each, outcome=pb.RETURN) for each in self._unsent]
+            returned = [pb.Acknowledgement(job_id=job_id, outcome=pb.RETURN) for job_id in self._unsent]
             self._to_service.put_nowait(pb.TakeJobsRequest(acknowledgements=returned))
             self._to_service.put_nowait(None)
             await asyncio.wait([reading_service], timeout=_RETURN_SECONDS_MAX)

@@ -47,7 +47,7 @@ class _BatchCall:
         return bool(self.fields()["partitions"])
 
     def fields(self) -> dict[str, Any]:
-        """What the request says, as arguments of `SeenRequest`."""
+        """Returns what the request says, as arguments of `SeenRequest`."""
         raise NotImplementedError
 
     def with_throttle(self, response: Parts | None, pause_ms: int) -> Parts | None:
@@ -63,32 +63,36 @@ class ProduceCall(_BatchCall):
     def __init__(self, route: Route, frame: bytearray, position: int, context: RequestContext) -> None:
         super().__init__(route, frame, position, context)
         self._request = produce.read_request(frame, position, route.version, context.entries_max)
-        self._names = [produce.name_of(each, context) for each in self._request.topics]
+        self._names = [produce.name_of(topic, context) for topic in self._request.topics]
 
     def fields(self) -> dict[str, Any]:
-        partitions = tuple(seen_batch(name, each.number, self._records(each)) for name, _, each in self._batches())
+        partitions = tuple(seen_batch(name, batch.number, self._records(batch)) for name, _, batch in self._batches())
         request = self._request
         return {"acks": request.acks, "transactional_id": request.transactional_id, "partitions": partitions}
 
     def _batches(self) -> Iterator[tuple[str, produce.Topic, produce.Partition]]:
         for name, topic in zip(self._names, self._request.topics, strict=True):
-            for each in topic.partitions:
-                yield name, topic, each
+            for batch in topic.partitions:
+                yield name, topic, batch
 
     def _records(self, batch: produce.Partition) -> memoryview:
         return memoryview(self._frame)[batch.start : batch.end]
 
     def refuse(self, rule: FaultRule) -> Awaitable[Parts | None]:
-        """The appender learns of each refusal, so that the producer's later batches do not overtake this one."""
-        broker, error = self._context.broker, error_of(rule)
+        """Refuses the selected batches, and appends the others.
+
+        The appender learns of each refusal, so that the producer's later batches do not overtake this one.
+        """
+        broker = self._context.broker
+        error = error_of(rule)
         refused: dict[int, ProduceOutcome] = {}
         rest: list[produce.Topic] = []
-        for place, (name, topic, each) in enumerate(self._batches()):
-            if rule.fails(name, each.number):
-                batch = PartitionProduce(name, topic.topic_id, each.number, None, self._records(each))
+        for place, (name, topic, partition) in enumerate(self._batches()):
+            if rule.fails(name, partition.number):
+                batch = PartitionProduce(name, topic.topic_id, partition.number, None, self._records(partition))
                 refused[place] = broker.replica_manager.appender.refuse(batch, error, error.message)
             else:
-                rest.append(topic._replace(partitions=[each]))
+                rest.append(topic._replace(partitions=[partition]))
         others = produce.handle_any(self._frame, self._request._replace(topics=rest), self._context) if rest else None
         return asyncio.ensure_future(self._merge(_response_of(others), refused))
 
@@ -101,7 +105,7 @@ class ProduceCall(_BatchCall):
         self._close_if_no_response(error_of(rule))
         failed = ProduceOutcome(error_of(rule), error_of(rule).message)
         results = zip(self._batches(), self._outcomes(response or ()), strict=True)
-        return self._write([failed if rule.fails(name, each.number) else done for (name, _, each), done in results])
+        return self._write([failed if rule.fails(name, batch.number) else done for (name, _, batch), done in results])
 
     def _close_if_no_response(self, error: ErrorCode) -> None:
         if self._request.acks == 0:
@@ -129,7 +133,8 @@ class ProduceCall(_BatchCall):
 def _read_produced(reader: WireReader, version: int) -> ProduceOutcome:
     _, error, offset, append_time_ms = reader.unpack(_PRODUCED)
     log_start = reader.int64() if version >= 5 else -1
-    record_errors, message = [], None
+    record_errors = []
+    message = None
     if version >= 8:
         for _ in range(reader.count()):
             record_errors.append((reader.int32(), reader.nullable_string() or ""))
@@ -156,23 +161,32 @@ class FetchCall(_BatchCall):
     def fields(self) -> dict[str, Any]:
         partitions = tuple(
             SeenPartition(
-                topic=self._name(each.topic, each.topic_id), partition=each.partition, offset=each.fetch_offset
+                topic=self._name(partition.topic, partition.topic_id),
+                partition=partition.partition,
+                offset=partition.fetch_offset,
             )
-            for each in self._context.broker.fetch_sessions.wanted(self._request, self._context.client.principal)
+            for partition in self._context.broker.fetch_sessions.wanted(self._request, self._context.client.principal)
         )
         return {"isolation_level": int(self._request.read_committed), "partitions": partitions}
 
     def refuse(self, rule: FaultRule) -> Awaitable[Parts | None]:
         """Responds at once, as to any fetch with an error, with the records that the other partitions have."""
-        context, request, error = self._context, self._request, error_of(rule)
+        context = self._context
+        request = self._request
+        error = error_of(rule)
         if rule.fails_whole_response and self._route.version >= fetch_request.SESSIONS:
             return _response_of(fetch.write_response(context, request, error, NO_SESSION, ()))
         session = fetch.session_of(request, context)
         known, unknown = fetch.fetch_of(session.partitions, request, context)
         outcomes = with_refused(context.partitions.read(known), unknown)
         answered = [
-            (each, FetchOutcome(error) if rule.fails(self._name(each.topic, each.topic_id), each.partition) else read)
-            for each, read in zip(session.partitions, outcomes, strict=True)
+            (
+                partition,
+                FetchOutcome(error)
+                if rule.fails(self._name(partition.topic, partition.topic_id), partition.partition)
+                else read,
+            )
+            for partition, read in zip(session.partitions, outcomes, strict=True)
         ]
         return _response_of(fetch.write_response(context, request, *session.response(answered)))
 
@@ -197,13 +211,14 @@ class FetchCall(_BatchCall):
         if not results and not error:
             return request
         partitions = tuple(
-            with_fetched(each, *results.get((each.topic, each.partition), (0, b""))) for each in request.partitions
+            with_fetched(partition, *results.get((partition.topic, partition.partition), (0, b"")))
+            for partition in request.partitions
         )
         return replace(request, partitions=partitions, error=error_name(error) or first_error(partitions))
 
 
 def _read_fetched(reader: WireReader, version: int) -> tuple[int, int, Buffer]:
-    """The number of a partition, its error, and its records."""
+    """Returns the number of a partition, its error, and its records."""
     number, error, _, _ = reader.unpack(_FETCHED)
     if version >= 5:
         reader.int64()  # the log start offset
@@ -218,7 +233,7 @@ def _read_fetched(reader: WireReader, version: int) -> tuple[int, int, Buffer]:
 
 
 def _response_of(result: Parts | Deferred | None) -> Awaitable[Parts | None]:
-    """What a handler has returned, as a future."""
+    """Returns what a handler has returned, as a future."""
     response: asyncio.Future[Parts | None] = asyncio.get_running_loop().create_future()
     if not isinstance(result, Deferred):
         response.set_result(result)

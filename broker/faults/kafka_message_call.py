@@ -59,26 +59,26 @@ class MessageCall:
     @property
     def library(self) -> str:
         """For ApiVersions: the name and version of the client's software."""
-        return " ".join(getattr(self._request, f"client_software_{each}", "") for each in ("name", "version")).strip()
+        return " ".join(getattr(self._request, f"client_software_{field}", "") for field in ("name", "version")).strip()
 
     def fields(self) -> dict[str, Any]:
-        """What the request says, as arguments of `SeenRequest`. Of several groups or ids, it has the first."""
+        """Returns what the request says, as arguments of `SeenRequest`. Of several groups or ids, it has the first."""
         request = self._request
-        found: dict[str, Any] = {}
-        for part in reversed([each for each in self._parts if each.topic is None]):
-            found |= {
+        arguments: dict[str, Any] = {}
+        for part in reversed([part for part in self._parts if part.topic is None]):
+            arguments |= {
                 to: value for name, to in _FIELDS.items() if (value := getattr(part.entity, name, None)) is not None
             }
         for name, to in _LISTED.items():
             if isinstance(first := next(iter(getattr(request, name, ())), None), str):
-                found[to] = first
+                arguments[to] = first
         if self._api == "find_coordinator" and (to := _KEY_TYPES.get(getattr(request, "key_type", 0), "")):
-            found[to] = getattr(request, "key", None) or next(iter(getattr(request, "coordinator_keys", ())), None)
-        found["member_id"] = found.get("member_id") or None
+            arguments[to] = getattr(request, "key", None) or next(iter(getattr(request, "coordinator_keys", ())), None)
+        arguments["member_id"] = arguments.get("member_id") or None
         if self._api in _HEARTBEATS:
             epoch = request.member_epoch
-            return found | {"membership": None if epoch > 0 else "leave" if epoch < 0 else "join"}
-        return found | {"partitions": tuple(_asked(each) for each in self._parts if _is_partition(each))}
+            return arguments | {"membership": None if epoch > 0 else "leave" if epoch < 0 else "join"}
+        return arguments | {"partitions": tuple(_asked(part) for part in self._parts if _is_partition(part))}
 
     def start(self) -> Awaitable[bytes]:
         return self._encoded(self._handle(self._request))
@@ -153,7 +153,7 @@ class MessageCall:
             return replace(request, error=ErrorCode.of(number).name) if number else request
         message = self._decode(response)
         parts = list(walk(message, self._names))
-        errors = [each.error for each in parts if each.error]
+        errors = [part.error for part in parts if part.error]
         error = min(errors, key=lambda name: name == ErrorCode.OPERATION_NOT_ATTEMPTED.name, default=None)
         request = replace(request, error=error, member_id=getattr(message, "member_id", None) or request.member_id)
         if self._api == "streams_group_heartbeat":  # it names tasks, and no partitions
@@ -161,13 +161,13 @@ class MessageCall:
             return replace(request, membership=request.membership or "assignment") if has_news else request
         if self._api in _HEARTBEATS:
             return self._assigned(request, message.assignment) if self._has_new_assignment(message) else request
-        results = {(each.topic, each.partition): each for each in parts if each.topic is not None}
+        results = {(part.topic, part.partition): part for part in parts if part.topic is not None}
         asked = request.partitions
         if self._api == "offset_fetch" and not asked:  # it has asked for all offsets of the group
             asked = tuple(
-                SeenPartition(topic=each.topic or "", partition=each.partition) for each in parts if _is_partition(each)
+                SeenPartition(topic=part.topic or "", partition=part.partition) for part in parts if _is_partition(part)
             )
-        return replace(request, partitions=tuple(self._answered(each, results) for each in asked))
+        return replace(request, partitions=tuple(self._answered(partition, results) for partition in asked))
 
     def _answered(self, asked: SeenPartition, results: dict[tuple[str, int | None], Part]) -> SeenPartition:
         result = results.get((asked.topic, asked.partition))
@@ -179,7 +179,10 @@ class MessageCall:
         return replace(asked, error=result.error, offset=None if offset < 0 else offset)
 
     def _has_new_assignment(self, response: Any) -> bool:
-        """A member that needs aliases is sent its assignment in every response (`topic_aliases.py`)."""
+        """Returns True if the response changes the member's assignment.
+
+        A member that needs aliases is sent its assignment in every response (`topic_aliases.py`).
+        """
         if response.assignment is None or self._api != "share_group_heartbeat":
             return response.assignment is not None
         return response.member_epoch != self._request.member_epoch or self._request.subscribed_topic_names is not None
@@ -194,12 +197,15 @@ class MessageCall:
 
 
 def _is_partition(part: Part) -> bool:
-    """True for a partition, and for a topic that lists none."""
+    """Returns True for a partition, and for a topic that lists none."""
     return part.is_leaf and part.topic is not None
 
 
 def _listed_offset(partition: Any) -> int:
-    """Version 0 of ListOffsets gives a list, which begins with the offset that was asked for."""
+    """Returns the offset in a partition of a ListOffsets response.
+
+    Version 0 of ListOffsets gives a list, which begins with the offset that was asked for.
+    """
     return int(partition.offset if hasattr(partition, "offset") else next(iter(partition.old_style_offsets), -1))
 
 

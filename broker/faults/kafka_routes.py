@@ -45,7 +45,9 @@ class RoutesWithFaults(Routes):
         return replace(route, handle=partial(self._serve_frame if route.api.by_hand else self._serve_message, route))
 
     def oldest_version(self, api: Api) -> int:
-        """That of Kafka 4 (KIP-896), so that a client that it refuses does not pass a test."""
+        """Returns the oldest version that Kafka 4 accepts (KIP-896), so that a client that it refuses does not pass a
+        test.
+        """
         version = api.min_version
         while (derived := DERIVED.get((api.name, version))) is not None and derived.like > version:
             version += 1
@@ -67,7 +69,7 @@ class RoutesWithFaults(Routes):
     def _serve_message(self, route: Route, request: Any, context: RequestContext) -> Any:
         if self._agent.ignores(context.client_id):
             return route.handle(request, context)
-        parts = route, request, lambda each: route.handle(each, context), context.broker.image().topic_names
+        parts = route, request, lambda passed_on: route.handle(passed_on, context), context.broker.image().topic_names
         call = ShareCall(*parts, self._share_sessions) if route.api.name in SHARE_APIS else MessageCall(*parts)
         return self._serve(route, call, context.client_id, context)
 

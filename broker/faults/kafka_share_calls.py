@@ -21,7 +21,8 @@ from .seen_parts import error_name, first_error
 
 SHARE_APIS: Final = frozenset({"share_fetch", "share_acknowledge"})
 _OUTCOMES: Final = dict(enumerate(("gap", "accept", "release", "reject", "renew")))
-_OPENS, _CLOSES = 0, -1
+_OPENS = 0
+_CLOSES = -1
 
 Sessions = dict[tuple[str, str], set[tuple[Any, int]]]
 """The topic ids and partition numbers in the share sessions of one connection, by group and member."""
@@ -38,15 +39,18 @@ class ShareCall(MessageCall):
         super().__init__(route, self._with_session(request, sessions), handle, names)
 
     def _with_session(self, request: Any, sessions: Sessions) -> Any:
-        key, epoch = (request.group_id, request.member_id), request.share_session_epoch
+        key = (request.group_id, request.member_id)
+        epoch = request.share_session_epoch
         if epoch in (_OPENS, _CLOSES):
             sessions.pop(key, None)
         if not self._is_fetch or epoch == _CLOSES:
             return request
-        listed = {(topic.topic_id, each.partition_index) for topic in request.topics for each in topic.partitions}
+        listed = {
+            (topic.topic_id, partition.partition_index) for topic in request.topics for partition in topic.partitions
+        }
         session = sessions.setdefault(key, set())
         session |= listed
-        session -= {(topic.topic_id, each) for topic in request.forgotten_topics_data for each in topic.partitions}
+        session -= {(topic.topic_id, number) for topic in request.forgotten_topics_data for number in topic.partitions}
         topic_class = request.__dataclass_fields__["topics"].type.__args__[0]
         partition_class = topic_class.__dataclass_fields__["partitions"].type.__args__[0]
         others = (
@@ -76,8 +80,10 @@ class ShareCall(MessageCall):
         def spared(topic: Any) -> Any:
             name = self._names.get(topic.topic_id, "")
             partitions = (
-                replace(each, acknowledgement_batches=()) if rule.fails(name, each.partition_index) else each
-                for each in topic.partitions
+                replace(partition, acknowledgement_batches=())
+                if rule.fails(name, partition.partition_index)
+                else partition
+                for partition in topic.partitions
             )
             return replace(topic, partitions=tuple(partitions))
 
@@ -87,8 +93,9 @@ class ShareCall(MessageCall):
         return self._encoded(self._fail_result(self._encoded(self._handle(rest)), rule))
 
     def with_error(self, response: bytes, rule: FaultRule) -> bytes:
-        """The response to a fetch need not list the partitions that get the error."""
-        message, selected = self._decode(response), only(self._request, self._names, rule.fails)
+        """Returns the response with the error, also for selected partitions that it did not list."""
+        message = self._decode(response)
+        selected = only(self._request, self._names, rule.fails)
         if rule.fails_whole_response:
             return self._encode(self._failed(message, rule))
         if message.error_code or selected is None:
@@ -102,30 +109,43 @@ class ShareCall(MessageCall):
 
     def _kept(self, topic: Any, rule: FaultRule) -> Iterator[Any]:
         name = self._names.get(topic.topic_id, "")
-        return (each for each in topic.partitions if not rule.fails(name, each.partition_index))
+        return (partition for partition in topic.partitions if not rule.fails(name, partition.partition_index))
 
     def _with_failed_acknowledgements(self, topic: Any) -> Any:
-        asked = (each for one in self._as_sent.topics if one.topic_id == topic.topic_id for each in one.partitions)
-        numbers = {each.partition_index for each in asked if each.acknowledgement_batches}
+        asked = (
+            partition
+            for sent_topic in self._as_sent.topics
+            if sent_topic.topic_id == topic.topic_id
+            for partition in sent_topic.partitions
+        )
+        numbers = {partition.partition_index for partition in asked if partition.acknowledgement_batches}
         partitions = (
-            replace(each, acknowledge_error_code=each.error_code if each.partition_index in numbers else 0)
-            for each in topic.partitions
+            replace(
+                partition, acknowledge_error_code=partition.error_code if partition.partition_index in numbers else 0
+            )
+            for partition in topic.partitions
         )
         return replace(topic, partitions=tuple(partitions))
 
     def describe(self, request: SeenRequest, response: bytes) -> SeenRequest:
         message = self._decode(response)
         results = {
-            (self._names.get(topic.topic_id, ""), each.partition_index): each
+            (self._names.get(topic.topic_id, ""), partition.partition_index): partition
             for topic in message.responses
-            for each in topic.partitions
+            for partition in topic.partitions
         }
-        partitions = tuple(_answered(each, results.get((each.topic, each.partition))) for each in request.partitions)
+        partitions = tuple(
+            _answered(partition, results.get((partition.topic, partition.partition)))
+            for partition in request.partitions
+        )
         return replace(request, partitions=partitions, error=error_name(message.error_code) or first_error(partitions))
 
 
 def _acknowledged(partition: Any) -> Iterator[tuple[int, int, str]]:
-    """A batch has one type for all its offsets, or one for each."""
+    """Yields the first offset, last offset and outcome of each acknowledged range.
+
+    A batch has one type for all its offsets, or one for each.
+    """
     for batch in partition.acknowledgement_batches:
         first = batch.first_offset
         for number, same in groupby(batch.acknowledge_types):
@@ -142,5 +162,5 @@ def _answered(asked: SeenPartition, result: Any) -> SeenPartition:
         asked,
         error=error_name(result.error_code or getattr(result, "acknowledge_error_code", 0)),
         offset=acquired[0].first_offset if acquired else None,
-        records=sum(each.last_offset - each.first_offset + 1 for each in acquired),
+        records=sum(span.last_offset - span.first_offset + 1 for span in acquired),
     )

@@ -76,7 +76,7 @@ class _Shape(NamedTuple):
 
 
 def walk(entity: Any, names: TopicNames, topic: str | None = None) -> Iterator[Part]:
-    """All nodes of a request or response, each before those below it."""
+    """Returns all nodes of a request or response, each before those below it."""
     topic, partition = _place(entity, names, topic)
     children = _children(entity)
     yield Part(topic, partition, entity, not children)
@@ -85,13 +85,13 @@ def walk(entity: Any, names: TopicNames, topic: str | None = None) -> Iterator[P
 
 
 def only(request: Any, names: TopicNames, selects: Selects, topic: str | None = None) -> Any:
-    """The request with the selected leaves alone, or None if there are none."""
+    """Returns the request with the selected leaves alone, or None if there are none."""
     topic, partition = _place(request, names, topic)
     if not _children(request):
         return request if selects(topic, partition) else None
     lists = {
         field: tuple(
-            kept for each in _elements(request, field) if (kept := only(each, names, selects, topic)) is not None
+            kept for child in _elements(request, field) if (kept := only(child, names, selects, topic)) is not None
         )
         for field in _shape(request.__class__).lists
     }
@@ -99,19 +99,19 @@ def only(request: Any, names: TopicNames, selects: Selects, topic: str | None = 
 
 
 def has_parts(kind: Any) -> bool:
-    """True if a response of this class lists parts that have errors of their own."""
+    """Returns True if a response of this class lists parts that have errors of their own."""
     return bool(_shape(kind).lists)
 
 
 def empty_response(kind: Any, request: Any) -> Any:
-    """A response of class `kind` that lists what the request lists, without results or errors."""
+    """Returns a response of class `kind` that lists what the request lists, without results or errors."""
     shape = _shape(kind)
     values = _kept(kind, request)
     if shape.lists:
         parts = _children(request)
         if hasattr(request, "dirs"):  # the response of AlterReplicaLogDirs lists topics without their directories
             parts = [topic for directory in parts for topic in _children(directory)]
-        values[shape.lists[0]] = tuple(empty_response(shape.element, each) for each in parts)
+        values[shape.lists[0]] = tuple(empty_response(shape.element, part) for part in parts)
     return _made(kind, values)
 
 
@@ -120,31 +120,32 @@ def with_error(
 ) -> Any:
     """Puts the error in place of the results of the topmost nodes that can have one and for which `fails` is true."""
     kind = response.__class__
-    shape, children = _shape(kind), _children(response)
+    shape = _shape(kind)
+    children = _children(response)
     topic, partition = _place(response, names, topic)
     if shape.error is not None and fails(Part(topic, partition, response, not children)):
         return _made(kind, {**_kept(kind, response), shape.error: error, "error_message": error.message})
     if not children:
         return response
-    changed = tuple(with_error(each, names, error, fails, topic) for each in children)
+    changed = tuple(with_error(child, names, error, fails, topic) for child in children)
     return dataclasses.replace(response, **{shape.lists[0]: changed})
 
 
 def merged(response: Any, other: Any, names: TopicNames) -> Any:
-    """One response with the leaves of both, in which each topic is listed once."""
+    """Returns one response with the leaves of both, in which each topic is listed once."""
     children = list(_children(response))
-    places = {_place(each, names, None): at for at, each in enumerate(children) if _children(each)}
-    for each in _children(other):
-        at = places.get(_place(each, names, None))
+    places = {_place(child, names, None): at for at, child in enumerate(children) if _children(child)}
+    for child in _children(other):
+        at = places.get(_place(child, names, None))
         if at is None:
-            children.append(each)
+            children.append(child)
         else:
-            children[at] = merged(children[at], each, names)
+            children[at] = merged(children[at], child, names)
     return dataclasses.replace(response, **{_shape(response.__class__).lists[0]: tuple(children)})
 
 
 def _children(entity: Any) -> list[Any]:
-    return [each for field in _shape(entity.__class__).lists for each in _elements(entity, field)]
+    return [child for field in _shape(entity.__class__).lists for child in _elements(entity, field)]
 
 
 def _elements(entity: Any, field: str) -> Iterable[Any]:
@@ -153,12 +154,12 @@ def _elements(entity: Any, field: str) -> Iterable[Any]:
 
 
 def topic_name(topic_id: Any, names: TopicNames) -> str:
-    """The name of the topic with this id or alias; "" if there is none."""
+    """Returns the name of the topic with this id or alias; "" if there is none."""
     return "" if topic_id is None else names.get(resolve_alias(topic_id, names), "")
 
 
 def _place(entity: Any, names: TopicNames, topic: str | None) -> tuple[str | None, int | None]:
-    """The topic and the partition that a node is about, if the node above it is about `topic`."""
+    """Returns the topic and the partition that a node is about, if the node above it is about `topic`."""
     if isinstance(entity, int):
         return topic, entity
     if isinstance(entity, _TopicName):
@@ -182,11 +183,16 @@ class _TopicName(str):
 def _shape(kind: Any) -> _Shape:
     if not dataclasses.is_dataclass(kind):
         return _Shape()
-    types = {each.name: without_none(each.type)[0] for each in dataclasses.fields(kind)}
-    arrays = {name: without_none(get_args(each)[0])[0] for name, each in types.items() if get_origin(each) is tuple}
+    types = {field.name: without_none(field.type)[0] for field in dataclasses.fields(kind)}
+    arrays = {
+        name: without_none(get_args(annotation)[0])[0]
+        for name, annotation in types.items()
+        if get_origin(annotation) is tuple
+    }
     named = (name for name in _TOPIC_FIELDS if getattr(types.get(name), "__name__", "") == "TopicName")
     topic = next(named, None) or _first(("topic_id", "resource_name"), types)
-    partition, error = _first(_PARTITION_FIELDS, types), _first(_ERROR_FIELDS, types)
+    partition = _first(_PARTITION_FIELDS, types)
+    error = _first(_ERROR_FIELDS, types)
     if kind.__module__.endswith(".request"):
         return _Shape(topic, partition, None, tuple(name for name in arrays if name in _REQUEST_LISTS))
     for name, element in arrays.items():
@@ -200,7 +206,7 @@ def _first(wanted: tuple[str, ...], fields: Mapping[str, Any]) -> str | None:
 
 
 def _kept(kind: Any, source: Any) -> dict[str, Any]:
-    """The fields that say what a node of a response is about, taken from a node of the request or the response."""
+    """Returns the fields that say what a node of a response is about, from a node of the request or response."""
     fields = kind.__dataclass_fields__
     if isinstance(source, int | str):
         return {_first(_KEY_FIELDS, fields) or "": source}
@@ -213,16 +219,16 @@ def _kept(kind: Any, source: Any) -> dict[str, Any]:
         values["producer_id"] = source.producer_id
     if "entity" in fields:  # of a quota: kio has one class for requests and another for responses
         part = get_args(fields["entity"].type)[0]
-        values["entity"] = tuple(part(**dataclasses.asdict(each)) for each in source.entity)
+        values["entity"] = tuple(part(**dataclasses.asdict(component)) for component in source.entity)
     return values
 
 
 def _made(kind: Any, values: Mapping[str, Any]) -> Any:
-    return kind(**{each.name: values.get(each.name, _blank(each)) for each in dataclasses.fields(kind)})
+    return kind(**{field.name: values.get(field.name, _blank(field)) for field in dataclasses.fields(kind)})
 
 
 def _blank(field: dataclasses.Field[Any]) -> Any:
-    """What Kafka sends in a field beside an error."""
+    """Returns what Kafka sends in a field beside an error."""
     kind, is_nullable = without_none(field.type)
     if field.default is not dataclasses.MISSING:
         return field.default

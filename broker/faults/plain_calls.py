@@ -31,7 +31,7 @@ class WholeCall:
         self._fields = fields
 
     def fields(self) -> dict[str, Any]:
-        """What the request says, as arguments of `SeenRequest`."""
+        """Returns what the request says, as arguments of `SeenRequest`."""
         return self._fields
 
     async def start(self) -> Any:
@@ -57,7 +57,7 @@ class WholeCall:
             return replace(request, error=response.error.name)
         if isinstance(response, pb.PublishResponse):
             topic = request.partitions[0].topic
-            places = [(topic, each.partition, each.offset) for each in response.records if not each.error_code]
+            places = [(topic, record.partition, record.offset) for record in response.records if not record.error_code]
             return replace(request, partitions=seen_records(places) or request.partitions)
         if isinstance(response, pb.ReadResponse) and response.records:
             first = response.records[0].offset
@@ -69,8 +69,11 @@ class WholeCall:
 
 
 def publish_call(request: pb.PublishRequest, work: Callable[[], Awaitable[Any]]) -> WholeCall:
-    """Before the work, the partitions are known only as far as the client has chosen them."""
-    counts = Counter(each.partition if each.HasField("partition") else None for each in request.records)
+    """Returns the call for a Publish request.
+
+    Before the work, the partitions are known only as far as the client has chosen them.
+    """
+    counts = Counter(record.partition if record.HasField("partition") else None for record in request.records)
     asked = tuple(SeenPartition(topic=request.topic, partition=at, records=count) for at, count in counts.items())
     return WholeCall(work, acks=-1, partitions=asked or (SeenPartition(topic=request.topic),))
 
@@ -82,13 +85,13 @@ def read_call(request: pb.ReadRequest, work: Callable[[], Awaitable[Any]]) -> Wh
 
 
 def seen_records(places: Sequence[Place]) -> tuple[SeenPartition, ...]:
-    """The first offset and the number of the records in each partition."""
+    """Returns the first offset and the number of the records in each partition."""
     offsets: dict[tuple[str, int], list[int]] = {}
     for topic, partition, offset in places:
         offsets.setdefault((topic, partition), []).append(offset)
     return tuple(
-        SeenPartition(topic=topic, partition=partition, offset=min(each), records=len(each))
-        for (topic, partition), each in offsets.items()
+        SeenPartition(topic=topic, partition=partition, offset=min(partition_offsets), records=len(partition_offsets))
+        for (topic, partition), partition_offsets in offsets.items()
     )
 
 
@@ -102,20 +105,23 @@ class AcknowledgeCall:
     def __init__(
         self, acknowledgements: Sequence[pb.Acknowledgement], places: dict[int, Place], acknowledge: Acknowledge
     ) -> None:
-        """`places` are by the id of a job. They lack those that the stream does not hold."""
+        """Creates the call. `places` are keyed by job id. They lack those that the stream does not hold."""
         self._acknowledgements = acknowledgements
         self._places = places
         self._acknowledge = acknowledge
 
     def fields(self) -> dict[str, Any]:
-        """What the request says, as arguments of `SeenRequest`."""
+        """Returns what the request says, as arguments of `SeenRequest`."""
         ranges: dict[tuple[str, int], list[tuple[int, int, str]]] = {}
-        for each in self._acknowledgements:
-            if each.job_id in self._places and each.outcome in pb.Outcome.values():
-                topic, partition, offset = self._places[each.job_id]
-                outcome = pb.Outcome.Name(each.outcome).lower()
+        for acknowledgement in self._acknowledgements:
+            if acknowledgement.job_id in self._places and acknowledgement.outcome in pb.Outcome.values():
+                topic, partition, offset = self._places[acknowledgement.job_id]
+                outcome = pb.Outcome.Name(acknowledgement.outcome).lower()
                 ranges.setdefault((topic, partition), []).append((offset, offset, outcome))
-        seen = (SeenPartition(topic=t, partition=p, acknowledged=tuple(each)) for (t, p), each in ranges.items())
+        seen = (
+            SeenPartition(topic=t, partition=p, acknowledged=tuple(acknowledged))
+            for (t, p), acknowledged in ranges.items()
+        )
         return {"partitions": tuple(seen)}
 
     def start(self) -> Awaitable[Results]:
@@ -125,8 +131,18 @@ class AcknowledgeCall:
         return True
 
     def refuse(self, rule: FaultRule) -> Awaitable[Results]:
-        others = self._acknowledge([each for each in self._acknowledgements if not self._fails(each.job_id, rule)])
-        refused = [_failed(each, rule) for each in self._acknowledgements if self._fails(each.job_id, rule)]
+        others = self._acknowledge(
+            [
+                acknowledgement
+                for acknowledgement in self._acknowledgements
+                if not self._fails(acknowledgement.job_id, rule)
+            ]
+        )
+        refused = [
+            _failed(acknowledgement, rule)
+            for acknowledgement in self._acknowledgements
+            if self._fails(acknowledgement.job_id, rule)
+        ]
 
         async def merged() -> Results:
             return [*await others, *refused]
@@ -134,16 +150,17 @@ class AcknowledgeCall:
         return asyncio.ensure_future(merged())
 
     def with_error(self, response: Results, rule: FaultRule) -> Results:
-        return [_failed(each, rule) if self._fails(each.job_id, rule) else each for each in response]
+        return [_failed(outcome, rule) if self._fails(outcome.job_id, rule) else outcome for outcome in response]
 
     def with_throttle(self, response: Results, pause_ms: int) -> Results:
         return response
 
     def describe(self, request: SeenRequest, response: Results) -> SeenRequest:
-        failed = (each for each in response if each.error_code and each.job_id in self._places)
-        errors = {self._places[each.job_id][:2]: error_name(each.error_code) for each in failed}
+        failed = (outcome for outcome in response if outcome.error_code and outcome.job_id in self._places)
+        errors = {self._places[outcome.job_id][:2]: error_name(outcome.error_code) for outcome in failed}
         partitions = tuple(
-            replace(each, error=errors.get((each.topic, each.partition or 0))) for each in request.partitions
+            replace(partition, error=errors.get((partition.topic, partition.partition or 0)))
+            for partition in request.partitions
         )
         return replace(request, partitions=partitions, error=first_error(partitions))
 

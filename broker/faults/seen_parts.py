@@ -24,7 +24,7 @@ _HASHED_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 def seen_batch(topic: str, partition: int, records: Buffer) -> SeenPartition:
-    """A batch of a produce request, which need not be valid."""
+    """Returns a batch of a produce request, which need not be valid."""
     if len(records) < HEADER_SIZE or records[_MAGIC_POSITION] != MAGIC_V2:
         return SeenPartition(topic=topic, partition=partition)
     header = parse_header(records)
@@ -44,7 +44,10 @@ def seen_batch(topic: str, partition: int, records: Buffer) -> SeenPartition:
 
 
 def _hashes(batch: bytes, header: RecordBatchHeader) -> tuple[tuple[int, ...], tuple[int, ...]]:
-    """Those of the first records, and of their keys. None at all if the batch is too large or not valid."""
+    """Returns the hashes of the first records, and of their keys.
+
+    None at all if the batch is too large or not valid.
+    """
     records: list[int] = []
     keys: dict[int, None] = {}
     try:
@@ -66,7 +69,10 @@ def _hash(data: bytes, size_bytes: int) -> int:
 
 
 def produced(request: SeenRequest, outcomes: Sequence[ProduceOutcome]) -> SeenRequest:
-    """A produce request with its results. A batch keeps its offset if a fault has put an error in place of that."""
+    """Returns a produce request with its results.
+
+    A batch keeps its offset if a fault has put an error in place of that.
+    """
     partitions = tuple(
         replace(seen, error=error_name(outcome.error)) if outcome.error else replace(seen, offset=outcome.base_offset)
         for seen, outcome in zip(request.partitions, outcomes, strict=True)
@@ -75,7 +81,7 @@ def produced(request: SeenRequest, outcomes: Sequence[ProduceOutcome]) -> SeenRe
 
 
 def with_fetched(asked: SeenPartition, error: int, records: Buffer) -> SeenPartition:
-    """A partition of a fetch request, with what the response has for it."""
+    """Returns a partition of a fetch request, with what the response has for it."""
     if not records:
         return replace(asked, error=error_name(error)) if error else asked
     *_, (_, last) = batches(records)
@@ -84,9 +90,9 @@ def with_fetched(asked: SeenPartition, error: int, records: Buffer) -> SeenParti
 
 
 def error_name(number: int) -> str | None:
-    """Kafka's name of an error. None for no error."""
+    """Returns Kafka's name of an error. None for no error."""
     return ErrorCode.of(number).name if number else None
 
 
 def first_error(partitions: Sequence[SeenPartition]) -> str | None:
-    return next((each.error for each in partitions if each.error), None)
+    return next((partition.error for partition in partitions if partition.error), None)

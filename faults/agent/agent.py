@@ -42,7 +42,7 @@ class Agent:
     """Applies faults in a broker or registry that was started with `--testing`. Use it only on the event loop."""
 
     def __init__(self, broker_id: int, control_socket: Path, end_fetches: Callable[[], None]) -> None:
-        """`end_fetches` must answer all fetches that are waiting for records."""
+        """Creates the agent. `end_fetches` must answer all fetches that are waiting for records."""
         self._end_fetches = end_fetches
         self.broker_id = broker_id
         self.control_socket = control_socket
@@ -80,11 +80,13 @@ class Agent:
         """Disconnects from the control server. Call it after the listeners have stopped. Requests that a fault is
         delaying are dropped.
         """
-        await end_tasks(*self._running, *(each.task for each in self.exchanges.values()))
+        await end_tasks(*self._running, *(exchange.task for exchange in self.exchanges.values()))
         await self._channel.stop()
 
     def ignores(self, client_id: str) -> bool:
-        """True for the kit's own clients and Klamm's tools, whose requests are neither recorded nor hit by faults."""
+        """Returns True for the kit's own clients and Klamm's tools, whose requests are neither recorded nor hit by
+        faults.
+        """
         return client_id.startswith(KIT_CLIENT_PREFIX) or client_id in _OPERATOR_TOOLS
 
     def stream(self) -> Stream:
@@ -92,8 +94,8 @@ class Agent:
         return Stream(self)
 
     def held_requests(self) -> list[SeenRequest]:
-        """The requests that a fault keeps waiting now."""
-        return [each.request for each in self.exchanges.values() if each.is_held]
+        """Returns the requests that a fault keeps waiting now."""
+        return [exchange.request for exchange in self.exchanges.values() if exchange.is_held]
 
     # --- for exchanges ---------------------------------------------------------------------------------------
 
@@ -101,12 +103,12 @@ class Agent:
         return f"{self._id_prefix}{next(self._numbers)}"
 
     def owns(self, request_id: str) -> bool:
-        """True if this process has served the request."""
+        """Returns True if this process has served the request."""
         return request_id.startswith(self._id_prefix)
 
     def faults_for(self, request: SeenRequest) -> list[ActiveFault]:
-        """The faults that have hits left and match the request."""
-        return [each for each in self._armed if each.rule.selector.matches(request)]
+        """Returns the faults that have hits left and match the request."""
+        return [fault for fault in self._armed if fault.rule.selector.matches(request)]
 
     def ask(
         self, request: SeenRequest, faults: list[ActiveFault], after_work: bool
@@ -114,7 +116,7 @@ class Agent:
         """Lets the server count the request and choose among the faults. See `FaultTable.decide`."""
         number = next(self._numbers)
         answer = self._questions[number] = asyncio.get_running_loop().create_future()
-        self.send("ask", number, [each.id for each in faults], request, after_work)
+        self.send("ask", number, [fault.id for fault in faults], request, after_work)
         return answer
 
     # --- messages of the server ------------------------------------------------------------------------------
@@ -122,7 +124,7 @@ class Agent:
     def _receive(self, message: list[Any]) -> None:
         match message:
             case ["hits", number, fault_ids]:
-                self._answer(number, [self._faults[each] for each in fault_ids])
+                self._answer(number, [self._faults[fault_id] for fault_id in fault_ids])
             case ["call", number, name, arguments] if name in self._own_commands:
                 self._own_commands[name](**arguments)
                 self.send("done", number, None, None)
@@ -157,17 +159,17 @@ class Agent:
             old[removed].end()
         self.on_faults([self._faults[number] for number, _, _ in faults])
         # Otherwise the next records would pass the new fault, in the response to a fetch that began before it.
-        if any(each.id in new and (each.precedes("Fetch") or each.precedes("ShareFetch")) for each in self._armed):
+        if any(fault.id in new and (fault.precedes("Fetch") or fault.precedes("ShareFetch")) for fault in self._armed):
             self._end_fetches()
 
     def _release(self, request_ids: list[str], drop: bool) -> None:
-        for each in request_ids:
-            if each in self.exchanges:
-                self.exchanges[each].release(drop=drop)
+        for request_id in request_ids:
+            if request_id in self.exchanges:
+                self.exchanges[request_id].release(drop=drop)
 
     def _flush(self) -> None:
-        for each in self.exchanges.values():
-            each.report()
+        for exchange in self.exchanges.values():
+            exchange.report()
 
     def _lose_server(self) -> None:
         self._set_faults([])
@@ -187,7 +189,7 @@ class ActiveFault:
         return self.rule.action.hits_response(api)
 
     def precedes(self, api: str) -> bool:
-        """True if it may hit requests of this API before their work."""
+        """Returns True if it may hit requests of this API before their work."""
         return self.rule.selector.api in (None, api) and not self.hits_response(api)
 
     def end(self) -> None:
@@ -265,8 +267,8 @@ class Exchange(Generic[Response]):
             await self._close_connection(error)
         finally:
             self.response.cancel()
-            for each in self._progress:
-                _settle(each, False)
+            for future in self._progress:
+                _settle(future, False)
             answered = time.monotonic() if self._outcome == "answered" else None
             self.request = replace(self.request, outcome=self._outcome, answered=answered)
             self.report()
@@ -296,41 +298,48 @@ class Exchange(Generic[Response]):
         return response
 
     async def _hits_before_work(self) -> list[ActiveFault]:
-        """A fault that waits for the nth response counts the request now too, because it may never get a response."""
+        """Returns the faults that hit the request before its work.
+
+        A fault that waits for the nth response counts the request now too, because it may never get a response.
+        """
         api = self.request.api
-        faults = [each for each in self._faults() if each.rule.selector.nth > 1 or not each.hits_response(api)]
+        faults = [fault for fault in self._faults() if fault.rule.selector.nth > 1 or not fault.hits_response(api)]
         chosen = await self._agent.ask(self.request, faults, after_work=False) if faults else []
-        self._due = [each for each in chosen if each.hits_response(api)]
-        return self._noted([each for each in chosen if each not in self._due])
+        self._due = [fault for fault in chosen if fault.hits_response(api)]
+        return self._noted([fault for fault in chosen if fault not in self._due])
 
     async def _hits_after_work(self, *, was_refused: bool) -> list[ActiveFault]:
-        """The error of one fault must reach the client, so another one may only slow it down."""
+        """Returns the faults that hit the response.
+
+        The error of one fault must reach the client, so another one may only slow it down.
+        """
         faults = [
-            each
-            for each in self._faults()
-            if each.hits_response(self.request.api)
-            and (each.rule.selector.nth == 1 or each in self._due)
-            and (each.rule.action.only_slows or not was_refused)
+            fault
+            for fault in self._faults()
+            if fault.hits_response(self.request.api)
+            and (fault.rule.selector.nth == 1 or fault in self._due)
+            and (fault.rule.action.only_slows or not was_refused)
         ]
         return self._noted(await self._agent.ask(self.request, faults, after_work=True) if faults else [])
 
     def _faults(self) -> list[ActiveFault]:
         faults = self._agent.faults_for(self.request)
-        return [each for each in faults if each.rule.action.kind != "error" or self._can_fail(each)]
+        return [fault for fault in faults if fault.rule.action.kind != "error" or self._can_fail(fault)]
 
     def _can_fail(self, fault: ActiveFault) -> bool:
         rule = self._error_rule(fault)
         return rule.action.error is not None and self._call.can_fail(rule)
 
     def _error_rule(self, fault: ActiveFault) -> FaultRule:
-        """The fault's rule, with the error as this version of the request knows it."""
-        rule, request = fault.rule, self.request
+        """Returns the fault's rule, with the error as this version of the request knows it."""
+        rule = fault.rule
+        request = self.request
         error = error_in_version(rule.action.error or "", request.api, request.version)
         return rule if error == rule.action.error else replace(rule, action=replace(rule.action, error=error))
 
     def _noted(self, hits: list[ActiveFault]) -> list[ActiveFault]:
         if hits:
-            names = (self.request.fault, *(each.rule.action.as_code() for each in hits))
+            names = (self.request.fault, *(fault.rule.action.as_code() for fault in hits))
             self.request = replace(self.request, fault=", ".join(filter(None, names)))
         return hits
 

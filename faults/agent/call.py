@@ -21,21 +21,21 @@ class Call(Protocol[Response]):
         """Begins the work. Batches must be appended before this returns, or in a task that it has created."""
 
     def can_fail(self, rule: FaultRule) -> bool:
-        """False if the response has no place for the error, so that the client would not notice the fault."""
+        """Returns False if the response has no place for the error, so that the client would not notice the fault."""
 
     def refuse(self, rule: FaultRule) -> Awaitable[Response]:
-        """Like `start`, but the parts of the request that get the error are not carried out."""
+        """Starts the work, except for the parts of the request that get the error."""
 
     def with_error(self, response: Response, rule: FaultRule) -> Response:
-        """The response to work that was done, with the error in place of the results."""
+        """Returns the response to work that was done, with the error in place of the results."""
 
     def with_throttle(self, response: Response, pause_ms: int) -> Response:
-        """The response with this throttle time."""
+        """Returns the response with this throttle time."""
 
     def describe(self, request: SeenRequest, response: Response) -> SeenRequest:
-        """The request with what the response says: errors, offsets and the like."""
+        """Returns the request with what the response says: errors, offsets and the like."""
 
 
 def error_of(rule: FaultRule) -> ErrorCode:
-    """The error that a fault gives."""
+    """Returns the error that a fault gives."""
     return ErrorCode[rule.action.error or ErrorCode.UNKNOWN_SERVER_ERROR.name]

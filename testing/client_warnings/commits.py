@@ -62,7 +62,8 @@ def _short_commits(commits: Sequence[Part], fetches: Sequence[Part]) -> int | No
     """Counts the signs of this mistake in one partition. Returns None if there is evidence against it."""
     if any(fetch.seen.ends_with_marker for fetch in fetches):
         return 0
-    start, ends = fetches[0].offset, {fetch.end for fetch in fetches}
+    start = fetches[0].offset
+    ends = {fetch.end for fetch in fetches}
     offsets = list(dict.fromkeys(commit.offset for commit in commits))
     if offsets == [start]:
         return 0
@@ -93,13 +94,13 @@ def commit_per_record(history: History) -> Iterator[ClientWarning]:
     for request in history.requests:
         if request.api not in ("Fetch", "OffsetCommit") or request.outcome != "answered" or request.error:
             continue
-        parts = [Part(request, each) for each in request.partitions]
+        parts = [Part(request, seen) for seen in request.partitions]
         if request.api == "Fetch":
-            fetched.update({(each.client, each.place): each.end for each in parts})
+            fetched.update({(part.client, part.place): part.end for part in parts})
             continue
-        steps = [(each.offset - committed.get((request.group, each.place), 0), each) for each in parts]
-        moved = [(step, each) for step, each in steps if step]
-        committed.update({(request.group, each.place): each.offset for each in parts})
+        steps = [(part.offset - committed.get((request.group, part.place), 0), part) for part in parts]
+        moved = [(step, part) for step, part in steps if step]
+        committed.update({(request.group, part.place): part.offset for part in parts})
         key = request.client, request.group
         if [step for step, _ in moved] == [1]:
             commit = moved[0][1]

@@ -26,7 +26,9 @@ def records_skipped(history: History) -> Iterator[ClientWarning]:
     Programs also ask for the end of a log to show a lag, and for a group's offsets without being its consumer. So the
     warning needs a client that belongs to the group, fetches at the end, and never fetches what it has skipped.
     """
-    members = {(each.client, each.group) for each in history.requests if each.api in (*_JOINS, "OffsetCommit")}
+    members = {
+        (request.client, request.group) for request in history.requests if request.api in (*_JOINS, "OffsetCommit")
+    }
     for parts in history.by_client_and_place(*_READING):
         group: str | None = None
         first_wanted: int | None = None  # set while the consumer has no position
@@ -34,7 +36,8 @@ def records_skipped(history: History) -> Iterator[ClientWarning]:
         for at, part in enumerate(parts):
             api = part.request.api
             if api == "OffsetFetch" and part.succeeded:
-                group, first_wanted = part.request.group, 0 if part.seen.offset is None else None
+                group = part.request.group
+                first_wanted = 0 if part.seen.offset is None else None
             elif api == "Fetch" and part.error == _OUT_OF_RANGE:
                 first_wanted = part.offset
             elif api == "Fetch" and part.succeeded:
@@ -52,7 +55,7 @@ def _is_reset(part: Part, *timestamps: int) -> bool:
 
 
 def _reads_only_from(offset: int, parts: Sequence[Part]) -> bool:
-    fetched = [each.offset for each in parts if each.request.api == "Fetch" and each.error != _OUT_OF_RANGE]
+    fetched = [part.offset for part in parts if part.request.api == "Fetch" and part.error != _OUT_OF_RANGE]
     return bool(fetched) and min(fetched) == offset
 
 
@@ -64,14 +67,15 @@ def reset_after_refused_offset_fetch(history: History) -> Iterator[ClientWarning
     count.
     """
     for parts in history.by_client_and_place(*_READING):
-        refusals = [at for at, each in enumerate(parts) if each.request.api == "OffsetFetch" and each.error]
+        refusals = [at for at, part in enumerate(parts) if part.request.api == "OffsetFetch" and part.error]
         for at in refusals[-_RESETS_MAX:]:
-            refused, group = parts[at], parts[at].request.group
-            later = list(takewhile(lambda each: each.request.api != "OffsetFetch", parts[at + 1 :]))
-            reset = next((each for each in later if _is_reset(each, LATEST, EARLIEST)), None)
-            if reset is None or not any(each.request.api == "Fetch" and each.offset == reset.offset for each in later):
+            refused = parts[at]
+            group = parts[at].request.group
+            later = list(takewhile(lambda part: part.request.api != "OffsetFetch", parts[at + 1 :]))
+            reset = next((part for part in later if _is_reset(part, LATEST, EARLIEST)), None)
+            if reset is None or not any(part.request.api == "Fetch" and part.offset == reset.offset for part in later):
                 continue
-            has_committed = any(each.request.api == "OffsetCommit" and each.request.group == group for each in later)
+            has_committed = any(part.request.api == "OffsetCommit" and part.request.group == group for part in later)
             # aiokafka is known to do this, and does not name its software.
             is_suspect = recognize(refused.request.library, refused.client) in (Library.AIOKAFKA, Library.UNKNOWN)
             has_given_up = is_suspect and at + 1 + len(later) == len(parts)
@@ -82,13 +86,13 @@ def reset_after_refused_offset_fetch(history: History) -> Iterator[ClientWarning
 
 
 def _right_offset(history: History, refused: Part, reset: Part) -> int | None:
-    """The group's last commit before the refusal, or else the start of the log."""
+    """Returns the group's last commit before the refusal, or else the start of the log."""
     commits = [
-        each.offset
-        for each in history.parts("OffsetCommit", "TxnOffsetCommit")
-        if (each.request.group, each.place) == (refused.request.group, refused.place)
-        and each.began < refused.began
-        and not each.error
+        part.offset
+        for part in history.parts("OffsetCommit", "TxnOffsetCommit")
+        if (part.request.group, part.place) == (refused.request.group, refused.place)
+        and part.began < refused.began
+        and not part.error
     ]
     return commits[-1] if commits else reset.seen.log_start_offset
 
@@ -101,8 +105,8 @@ def unused_commits(history: History) -> Iterator[ClientWarning]:
     than brokers told it to.
     """
     for parts in history.by_client_and_place(*_READING):
-        starts = {0, *(each.offset for each in parts if _is_reset(each, EARLIEST))}
-        excuses = sum(_sends_to_start(each, starts) for each in parts)
+        starts = {0, *(part.offset for part in parts if _is_reset(part, EARLIEST))}
+        excuses = sum(_sends_to_start(part, starts) for part in parts)
         known: set[tuple[int, int]] = set()  # connections that have fetched
         commits: dict[str | None, Part] = {}
         restart: Part | None = None
@@ -111,7 +115,8 @@ def unused_commits(history: History) -> Iterator[ClientWarning]:
             if part.request.api == "Fetch" and part.succeeded:
                 if part.connection not in known and part.offset in starts and part.seen.records:
                     excuses -= 1
-                    restart, before = part if excuses < 0 else None, dict(commits)
+                    restart = part if excuses < 0 else None
+                    before = dict(commits)
                 elif restart is not None and part.connection != restart.connection:
                     restart = None
                 known.add(part.connection)
@@ -152,7 +157,10 @@ def no_leave_group(history: History) -> Iterator[ClientWarning]:
     newest = {group: requests[0].began for (group, _), requests in members.items()}
     for (group, _), requests in members.items():
         first, last = requests[0], requests[-1]
-        if any(each.api == "LeaveGroup" or each.membership == "leave" or each.group_instance_id for each in requests):
+        if any(
+            request.api == "LeaveGroup" or request.membership == "leave" or request.group_instance_id
+            for request in requests
+        ):
             continue
         was_settled = last.api != "JoinGroup" and last.outcome == "answered" and last_error.get(group, 0) < last.began
         is_replaced = newest[group] > last.began

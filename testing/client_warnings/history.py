@@ -70,7 +70,7 @@ class Part(NamedTuple):
         """The error of this partition, or else that of the entire response."""
         if self.seen.error or not self.request.error:
             return self.seen.error
-        return None if any(each.error for each in self.request.partitions) else self.request.error
+        return None if any(seen.error for seen in self.request.partitions) else self.request.error
 
     @property
     def succeeded(self) -> bool:
@@ -93,7 +93,7 @@ class Part(NamedTuple):
         return self.seen.record_hashes[0] if self.seen.record_hashes else self.seen.checksum
 
     def warning(self, kind: WarningKind, **facts: Any) -> ClientWarning:
-        """A warning about the client of this request, with its topic, partition and group."""
+        """Returns a warning about the client of this request, with its topic, partition and group."""
         request = self.request
         known: dict[str, Any] = {"topic": self.seen.topic, "partition": self.seen.partition, "group": request.group}
         return warning_about(kind, request.client, request.library, **(known | facts))
@@ -109,7 +109,7 @@ class History:
         self._first_write: dict[str, dict[str, float]] = defaultdict(dict)  # by client and topic
         self._last_dead_letter: dict[str, float] = {}
         for request in requests:
-            self._parts[request.api] += [Part(request, each) for each in request.partitions]
+            self._parts[request.api] += [Part(request, seen) for seen in request.partitions]
         for batch in self._parts["Produce"]:
             if batch.succeeded:
                 self._first_write[batch.client].setdefault(batch.seen.topic, batch.began)
@@ -121,28 +121,29 @@ class History:
         return merge(*(self._parts[api] for api in apis), key=lambda part: part.began)
 
     def by_client_and_place(self, *apis: str) -> Iterable[list[Part]]:
-        """One list for each client id and partition."""
+        """Returns one list for each client id and partition."""
         lists: dict[tuple[str, Place], list[Part]] = defaultdict(list)
         for part in self.parts(*apis):
             lists[part.client, part.place].append(part)
         return lists.values()
 
     def may_be_dead_lettered(self, refused: Part) -> bool:
-        """True if the client went on to write to a topic that it had not used before, or that is named like one for
-        dead letters."""
+        """Returns True if the client went on to write to a topic that it had not used before, or that is named like one
+        for dead letters.
+        """
         return self._last_dead_letter.get(refused.client, -math.inf) > refused.began or any(
             began > refused.began and topic != refused.seen.topic
             for topic, began in self._first_write[refused.client].items()
         )
 
     def was_hit(self, client: str) -> bool:
-        """True if a fault has hit a request with this client id."""
+        """Returns True if a fault has hit a request with this client id."""
         return client in self._hit_clients
 
     def may_be_killed(self, first: SeenRequest) -> bool:
-        """True if the test may have ended the program after this request: by a signal, or by a fault."""
+        """Returns True if the test may have ended the program after this request: by a signal, or by a fault."""
         return self.circumstances.last_signal >= first.began or self.was_hit(first.client)
 
     def are_closed(self, requests: Iterable[SeenRequest]) -> bool:
-        """True if all these requests came over connections that have ended."""
-        return all((each.broker, each.connection) in self.circumstances.closed for each in requests)
+        """Returns True if all these requests came over connections that have ended."""
+        return all((request.broker, request.connection) in self.circumstances.closed for request in requests)

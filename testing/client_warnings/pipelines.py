@@ -57,18 +57,18 @@ def output_outside_transaction(history: History) -> Iterator[ClientWarning]:
         if part.request.api != "Produce" or not DEAD_LETTERS.search(part.seen.topic):
             programs[_program_of(part.request)].append(part)
     for parts in programs.values():
-        commits = {each.place: each for each in parts if each.request.api != "Produce" and each.succeeded}
-        batches = [each for each in parts if each.request.api == "Produce"]
-        if not commits or any(each.request.transactional_id for each in batches):
+        commits = {part.place: part for part in parts if part.request.api != "Produce" and part.succeeded}
+        batches = [part for part in parts if part.request.api == "Produce"]
+        if not commits or any(batch.request.transactional_id for batch in batches):
             continue
-        fetches = [each for each in history.parts("Fetch") if each.place in commits and each.seen.records]
-        starts = {each.place: each.offset for each in reversed(fetches)}
+        fetches = [fetch for fetch in history.parts("Fetch") if fetch.place in commits and fetch.seen.records]
+        starts = {fetch.place: fetch.offset for fetch in reversed(fetches)}
         committed = sum(commits[place].offset - start for place, start in starts.items())
-        fetched = sum(each.seen.records for each in fetches)
+        fetched = sum(fetch.seen.records for fetch in fetches)
         request = next(iter(commits.values())).request
-        for topic in sorted({each.seen.topic for each in batches} - {topic for topic, _ in commits}):
-            written = [each for each in batches if each.seen.topic == topic]
-            count = sum({each.identity: each.seen.records for each in written}.values())
+        for topic in sorted({batch.seen.topic for batch in batches} - {topic for topic, _ in commits}):
+            written = [batch for batch in batches if batch.seen.topic == topic]
+            count = sum({batch.identity: batch.seen.records for batch in written}.values())
             is_one_for_each = is_default_client_id(request.client) < committed <= count <= fetched
             if is_one_for_each and _answered(fetches[0]) < written[0].began:
                 about = Part(request, written[0].seen)
@@ -108,7 +108,7 @@ class _Program:
     def warnings(self) -> Iterator[ClientWarning]:
         commits = list(self._finishing_commits())
         times = [commit.request.began for commit in commits]
-        inputs = {(each.group, seen.topic) for each in self.commits for seen in each.partitions}
+        inputs = {(commit.group, seen.topic) for commit in self.commits for seen in commit.partitions}
         doubts = 0
         for batch in self.batches:
             # Of the commits made while the batch waited in the producer, only the last can have covered all input.
@@ -135,7 +135,7 @@ class _Program:
         records = 0
         for request in self.commits:
             finished = []
-            for commit in (Part(request, each) for each in request.partitions):
+            for commit in (Part(request, seen) for seen in request.partitions):
                 queue = waiting[commit.place]
                 while queue and _answered(queue[0]) <= request.began and _last_record(queue[0]) < commit.offset:
                     fetch = queue.popleft()
@@ -150,32 +150,34 @@ class _Program:
                 yield _Commit(request, min(finished), unfinished, records)
 
     def _is_done_again(self, batch: Part, commit: _Commit) -> bool:
-        """True if the program has gone back in its input since it sent the batch, as it does after a restart."""
-        topic, queued = batch.seen.topic, _queued(batch)
+        """Returns True if the program has gone back in its input since it sent the batch, as after a restart."""
+        topic = batch.seen.topic
+        queued = _queued(batch)
         return any(
-            each.seen.topic != topic and queued < _answered(each) < commit.request.began for each in self._rewinds
+            rewind.seen.topic != topic and queued < _answered(rewind) < commit.request.began for rewind in self._rewinds
         )
 
     def is_output(self, batch: Part, commit: _Commit) -> bool:
-        """True if the batch was made of the committed input, and nothing else has taken its place.
+        """Returns True if the batch was made of the committed input, and nothing else has taken its place.
 
         The sign is that the program wrote one record to the topic for each that it had read. Less is needed if the
         program has an id of its own, and the batch is refused or hit by a fault, and is the last that it wrote.
         """
-        topic, began = batch.seen.topic, commit.request.began
+        topic = batch.seen.topic
+        began = commit.request.began
         until = min((time for name, time in commit.unfinished.items() if name != topic), default=math.inf)
-        written = [each for each in self.batches if each.seen.topic == topic and each.began < max(until, began)]
-        if written[0].began < min(_answered(each) for each in self.fetches):
+        written = [other for other in self.batches if other.seen.topic == topic and other.began < max(until, began)]
+        if written[0].began < min(_answered(fetch) for fetch in self.fetches):
             return False
-        later = [each for each in self.batches if batch.began < each.began and self._acknowledged_at(each) <= began]
+        later = [other for other in self.batches if batch.began < other.began and self._acknowledged_at(other) <= began]
         if batch.request.outcome != "pending" and not batch.succeeded:
             keys = set(batch.seen.key_hashes)
-            if any(each.seen.topic != topic or keys.intersection(each.seen.key_hashes) for each in later):
+            if any(other.seen.topic != topic or keys.intersection(other.seen.key_hashes) for other in later):
                 return False
         is_anonymous = is_default_client_id(batch.client)
         if not is_anonymous and not later and (batch.request.fault or batch.error):
             return True
-        count = sum({each.identity: each.seen.records for each in written}.values())
+        count = sum({other.identity: other.seen.records for other in written}.values())
         return count == commit.records and count > is_anonymous
 
     def _warning(self, batch: Part, commit: SeenRequest) -> ClientWarning:
@@ -186,8 +188,9 @@ class _Program:
 
 
 def _covers(commit: _Commit, batch: Part) -> bool:
-    """True if the commit covers all input that was read before the batch. Reading the output topic does not count as
-    input.
+    """Returns True if the commit covers all input that was read before the batch.
+
+    Reading the output topic does not count as input.
     """
     sent = batch.began
     if sent > commit.request.began:
@@ -200,7 +203,7 @@ def _covers(commit: _Commit, batch: Part) -> bool:
 
 
 def _queued(batch: Part) -> float:
-    """When the program gave the first record to its producer, if the record has no timestamp of its own."""
+    """Returns when the program gave the first record to its producer, if the record has no timestamp of its own."""
     return batch.began if batch.seen.created is None else min(batch.seen.created, batch.began)
 
 

@@ -83,7 +83,7 @@ def producer_per_record(history: History) -> Iterator[ClientWarning]:
     A producer is identified by its id, or else by its connection. One that reconnects because of a fault does not
     count.
     """
-    broken = {(each.broker, each.connection) for each in history.requests if each.fault}
+    broken = {(request.broker, request.connection) for request in history.requests if request.fault}
     clients: dict[str, dict[Hashable, list[Part]]] = defaultdict(lambda: defaultdict(list))
     for batch in history.parts("Produce"):
         producer = batch.connection if batch.seen.producer_id is None else batch.seen.producer_id
@@ -125,7 +125,7 @@ def key_in_two_partitions(history: History) -> Iterator[ClientWarning]:
 
 
 def _oddness(keys: _Keys) -> int:
-    """2 if the producer is seen to use CRC-32, 1 if its library does not use murmur2 by default or is unknown."""
+    """Returns 2 if the producer is seen to use CRC-32, 1 if its library is unknown or does not default to murmur2."""
     if len(keys) >= _KEYS_MIN and all(_is_placed_by_crc(key, batch) for key, batch in keys.items()):
         return 2
     return int(_library_of(next(iter(keys.values()))) in (Library.LIBRDKAFKA, Library.UNKNOWN))

@@ -27,7 +27,7 @@ def _found_by_brokers(history: History) -> Iterator[ClientWarning]:
 
 
 def _is_in_use(history: History, client: str, facts: dict[str, object]) -> bool:
-    """True if a similar name is not a typing error: its records are read, or the client uses both topics."""
+    """Returns True if a similar name is not a typing error: its records are read, or the client uses both topics."""
     used: set[tuple[str, object]] = set()
     for part in history.parts("Fetch", "Produce"):
         if part.seen.topic == facts["topic"] and part.request.api == "Fetch" and part.end > 0:
@@ -59,12 +59,14 @@ _RULES: Final[Sequence[Callable[[History], Iterator[ClientWarning]]]] = (
 
 
 def find_warnings(requests: Sequence[SeenRequest], circumstances: Circumstances | None = None) -> list[ClientWarning]:
-    """One warning for each kind, client, topic and group. `requests` are in the order in which they began."""
-    history = History([each for each in requests if not each.is_for_registry], circumstances or Circumstances())
-    found: dict[object, ClientWarning] = {}
+    """Returns one warning for each kind, client, topic and group. `requests` are in the order in which they began."""
+    history = History(
+        [request for request in requests if not request.is_for_registry], circumstances or Circumstances()
+    )
+    warnings: dict[object, ClientWarning] = {}
     for rule in _RULES:
         for warning in rule(history):
-            found.setdefault(
+            warnings.setdefault(
                 (warning.kind, without_serial_number(warning.client), warning.topic, warning.group), warning
             )
-    return list(found.values())
+    return list(warnings.values())

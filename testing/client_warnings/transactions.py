@@ -32,7 +32,7 @@ def incomplete_transaction(history: History) -> Iterator[ClientWarning]:
         writes: list[Part] = []
         for request in requests:
             if request.api not in _BOUNDARIES:
-                writes += [Part(request, each) for each in request.partitions]
+                writes += [Part(request, seen) for seen in request.partitions]
                 continue
             missing = _missing(writes) if request.committed else None
             if missing is not None and request.error:
@@ -45,9 +45,9 @@ def incomplete_transaction(history: History) -> Iterator[ClientWarning]:
 
 def _missing(writes: Sequence[Part]) -> Part | None:
     """Returns the first refused batch that was never replaced."""
-    stored = [each for each in writes if each.succeeded or each.seen.offset is not None]
-    records = {record for each in stored for record in (*each.seen.record_hashes, each.seen.checksum)}
-    places = {each.place for each in stored}
+    stored = [part for part in writes if part.succeeded or part.seen.offset is not None]
+    records = {record for part in stored for record in (*part.seen.record_hashes, part.seen.checksum)}
+    places = {part.place for part in stored}
     for part in writes:
         if part.request.outcome == "answered" and part.error not in _NO_REFUSAL:
             if part.request.api == "AddPartitionsToTxn" and part.place not in places:
@@ -64,12 +64,12 @@ def open_transaction(history: History) -> Iterator[ClientWarning]:
     ended a transaction.
     """
     for requests in _by_id(history):
-        begin = max((at + 1 for at, each in enumerate(requests) if each.api in _BOUNDARIES), default=0)
+        begin = max((at + 1 for at, request in enumerate(requests) if request.api in _BOUNDARIES), default=0)
         since = requests[begin:]
-        if not since or any(each.outcome != "answered" or each.error for each in since):
+        if not since or any(request.outcome != "answered" or request.error for request in since):
             continue
-        has_ended_one = any(each.api == "EndTxn" for each in requests)
-        written = next((each for each in since if each.api == "Produce" and each.partitions), None)
+        has_ended_one = any(request.api == "EndTxn" for request in requests)
+        written = next((request for request in since if request.api == "Produce" and request.partitions), None)
         if written is None or history.may_be_killed(requests[max(0, begin - 1)]):
             continue
         if not has_ended_one or history.are_closed(since):

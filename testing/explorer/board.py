@@ -83,7 +83,7 @@ def locked(path: Path) -> Iterator[None]:
 
 
 def is_locked(path: Path) -> bool:
-    """True if somebody is in a block of `locked`."""
+    """Returns True if somebody is in a block of `locked`."""
     with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
         return not _try_lock(file.fileno())
     return False

@@ -24,12 +24,21 @@ class CommandRunner:
     """A `Runner` for a command. The `details` of a failed run are the titles and texts for its report."""
 
     def __init__(self, kit: Kit, command: Sequence[str], programs: Sequence[str], timeout_s: float) -> None:
-        """`programs` are lines for a shell. They run beside the command, and are restarted after a crash."""
-        self._kit, self._command, self._programs, self._timeout_s = kit, command, programs, timeout_s
+        """Creates the runner.
+
+        `programs` are lines for a shell. They run beside the command, and are restarted after a crash.
+        """
+        self._kit = kit
+        self._command = command
+        self._programs = programs
+        self._timeout_s = timeout_s
         self._slowest_pass_s = 0.0
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
-        """:raises ProgramError: the command cannot be started"""
+        """Runs the command once with the trial's faults, and resets the cluster.
+
+        :raises ProgramError: the command cannot be started
+        """
         began = monotonic()
         with tempfile.TemporaryDirectory(prefix="klamm-run-", ignore_cleanup_errors=True) as folder:
             try:

@@ -27,7 +27,7 @@ class KitRun:
     """One run of a test. Call `begin` before the test, and `finish` before anything is cleaned up."""
 
     def __init__(self, trial: Trial, patience_s: float | None, *, has_threads: bool = True) -> None:
-        """`has_threads` is False if the test and its services run in other processes."""
+        """Prepares the run. `has_threads` is False if the test and its services run in other processes."""
         self._has_threads = has_threads
         self._trial = trial
         self._patience_s = patience_s
@@ -43,7 +43,8 @@ class KitRun:
         """Adds the faults."""
         self._kit = kit
         if self._has_threads:
-            self._excepthook, threading.excepthook = threading.excepthook, self._note_thread_error
+            self._excepthook = threading.excepthook
+            threading.excepthook = self._note_thread_error
         kit._client.waits.timeout_s_max = self._patience_s or math.inf
         kit._client.waits.checks.append(self._check_threads)
         kit._faults.are_all_optional = bool(self._trial)
@@ -85,8 +86,10 @@ class KitRun:
             brokers=len(kit.cluster.layout.brokers),
             seeded=tuple(bad_records.seeded),
             programs=_state_of_programs(kit),
-            program_names=tuple(each.name for each in kit._programs.all),
-            program_ports=frozenset(port for each in kit._programs.all if not self._trial for port in each.ports()),
+            program_names=tuple(program.name for program in kit._programs.all),
+            program_ports=frozenset(
+                port for program in kit._programs.all if not self._trial for port in program.ports()
+            ),
             crash="down" if is_down else "restarted" if crashed else None,
         )
         return self._run
@@ -101,7 +104,7 @@ class KitRun:
 
     def _excuses(self, kit: Kit, error: DeliveryError) -> bool:
         """Passes over extra results that the fault may explain, so that a later check can still show a loss."""
-        has_restarted = any(each.crashes and each.restarts_after_crash for each in kit._programs.all)
+        has_restarted = any(program.crashes and program.restarts_after_crash for program in kit._programs.all)
         is_kept = error.kinds == {"unexpected"} and self._has("bad_record")
         if is_surplus := is_kept or (error.kinds == {"doubled"} and self._has("refusal") and has_restarted):
             self._surplus = [Failure("surplus", str(error))]
@@ -122,7 +125,10 @@ class KitRun:
 
 
 def _await_results(kit: Kit) -> None:
-    """A test that counts results stops waiting too early if one of them comes from the bad record."""
+    """Waits until the program is idle.
+
+    A test that counts results stops waiting too early if one of them comes from the bad record.
+    """
     with contextlib.suppress(DeployError):
         await_idle(kit._client, monotonic() + _IDLE_SECONDS_MAX)
 

@@ -77,7 +77,9 @@ def read_options(
     for name, number in (("runs", 0 if runs is None else runs), ("seeds", seeds), ("seed", seed)):
         if not isinstance(number, int) or number < 0:
             raise ValueError(f"{name} must be a whole number that is not negative, not {number!r}")
-    chosen, added, skipped = _families(only), _families(also), _families(skip)
+    chosen = _families(only)
+    added = _families(also)
+    skipped = _families(skip)
     skipped |= {"refusal_kill"} if skipped & {"refusal", "kill"} else set()
     families = ((chosen or frozenset(DEFAULT_FAMILIES)) | added) - skipped
     if not families:

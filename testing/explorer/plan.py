@@ -133,12 +133,14 @@ def make_plan(baselines: Sequence[Run], options: Options) -> Plan:
     allowed = options.families - impossible.keys()
     may_kill = "kill" not in impossible and ("kill" in allowed or "slow_partition" in options.named)
     ranked = [
-        *(each for target in targets for each in _faults_at(target, baselines[-1])),
-        *(each for target in targets for each in _slow_partitions(target, baselines[-1], may_kill)),
+        *(candidate for target in targets for candidate in _faults_at(target, baselines[-1])),
+        *(candidate for target in targets for candidate in _slow_partitions(target, baselines[-1], may_kill)),
         *_bad_records(baselines, options),
         *_restart_pairs(targets),
     ]
-    ranked = sorted((each for each in ranked if allowed >= _families(each[1])), key=lambda each: each[0])
+    ranked = sorted(
+        (candidate for candidate in ranked if allowed >= _families(candidate[1])), key=lambda candidate: candidate[0]
+    )
     trials = dict.fromkeys([*(trial for _, trial in ranked), *_mixtures(ranked, options)])
     notes = dict.fromkeys(note for family, note in impossible.items() if family in options.families and note)
     notes |= {f"Writes to {topic!r} were not hit: they come from the test, and no program.": None for topic in guessed}
@@ -150,44 +152,48 @@ def _families(trial: Trial) -> set[str]:
 
 
 def _inputs_of(baselines: Sequence[Run]) -> tuple[str, ...]:
-    """The topics that a program reads and only the test writes to, with a client that is not under test."""
+    """Returns the topics that a program reads and only the test writes to, with a client that is not under test."""
 
     def topics(run: Run, api: str, *, of_programs: bool) -> set[str]:
         requests = (
-            each for each in run.requests if each.api == api and (each.port in run.program_ports) == of_programs
+            request
+            for request in run.requests
+            if request.api == api and (request.port in run.program_ports) == of_programs
         )
-        return {each.topic for request in requests for each in request.partitions}
+        return {partition.topic for request in requests for partition in request.partitions}
 
-    found = (
+    inputs = (
         topics(run, "Fetch", of_programs=True)
         & topics(run, "Produce", of_programs=False) - topics(run, "Produce", of_programs=True)
         for run in baselines
     )
-    return tuple(sorted(set.intersection(*found)))
+    return tuple(sorted(set.intersection(*inputs)))
 
 
 def _impossible_families(baseline: Run, targets: Sequence[Target], options: Options) -> dict[str, str]:
     """Returns the families that do not apply, each with a note for the user or an empty text."""
     apis = {target.api for target in targets}
-    found: dict[str, str] = {}
+    reasons: dict[str, str] = {}
     if baseline.programs == "none":
-        found |= dict.fromkeys(
+        reasons |= dict.fromkeys(
             _NEED_RESTARTS, "No program was killed or copied: the kit runs none that it may restart."
         )
     elif baseline.programs == "finished" and not apis & {"Fetch", "ShareFetch"} and "kill" not in options.named:
         note = "No program was killed: one that only writes and then ends may have no way to resume."
-        found |= dict.fromkeys(_NEED_RESTARTS, note)
+        reasons |= dict.fromkeys(_NEED_RESTARTS, note)
     if not apis & {"JoinGroup", "ConsumerGroupHeartbeat"}:
-        found |= dict.fromkeys(("evict", "rebalance", "second_copy"), "")
+        reasons |= dict.fromkeys(("evict", "rebalance", "second_copy"), "")
     if baseline.brokers < 2:
-        found |= dict.fromkeys(_NEED_SEVERAL_BROKERS, "No broker was killed and no leader moved: there is one broker.")
-    return found
+        reasons |= dict.fromkeys(
+            _NEED_SEVERAL_BROKERS, "No broker was killed and no leader moved: there is one broker."
+        )
+    return reasons
 
 
 def _faults_at(target: Target, baseline: Run) -> Iterator[tuple[float, Trial]]:
     ranks = dict(_RANKS.get(target.api, {}))
     if target.api == "Produce":
-        if any(each.producer_id is None for request in target.requests for each in request.partitions):
+        if any(partition.producer_id is None for request in target.requests for partition in request.partitions):
             ranks |= _WITHOUT_IDEMPOTENCE
         if any(request.acks in (0, 1) for request in target.requests):
             ranks |= _WITHOUT_ALL_ACKS
@@ -213,10 +219,15 @@ def _slow_partitions(target: Target, baseline: Run, may_kill: bool) -> Iterator[
     """Returns faults that let the records of a topic's other partitions overtake those of one."""
     if target.api not in ("Fetch", "Produce"):
         return
-    parts = (each for request in target.requests for each in request.partitions)
-    used = {each.partition or 0 for each in parts if each.records and target.selector.selects(each.topic, None)}
+    parts = (partition for request in target.requests for partition in request.partitions)
+    used = {
+        partition.partition or 0
+        for partition in parts
+        if partition.records and target.selector.selects(partition.topic, None)
+    }
     for place, partition in enumerate(sorted(used)[:_SLOW_PARTITIONS_MAX] if len(used) > 1 else ()):
-        rank, selector = _RANK_OF_SLOW_PARTITION + place, replace(target.selector, partition=partition)
+        rank = _RANK_OF_SLOW_PARTITION + place
+        selector = replace(target.selector, partition=partition)
         if baseline.brokers > 1:
             yield rank, (FaultRule(replace(selector, times=2), Action(kind="delay", seconds=2.0)),)
         elif target.api == "Fetch":  # a delay would hold up all partitions of the only broker
@@ -226,15 +237,15 @@ def _slow_partitions(target: Target, baseline: Run, may_kill: bool) -> Iterator[
 
 
 def _seconds_to_commit(target: Target, nth: int, baseline: Run) -> float:
-    """How long a program gets to commit what it has not yet written, before it is killed."""
+    """Returns how long a program gets to commit what it has not yet written, before it is killed."""
     began = [request.began for request in baseline.requests if target.selector.matches(request)][nth - 1]
-    later = (each.began for each in baseline.requests if each.api == "OffsetCommit" and each.began > began)
+    later = (request.began for request in baseline.requests if request.api == "OffsetCommit" and request.began > began)
     return round(min(1.5 * (next(later, began) - began) + 0.3, _COMMIT_WAIT_SECONDS_MAX), 1)
 
 
 def _bad_records(baselines: Sequence[Run], options: Options) -> Iterator[tuple[float, Trial]]:
     last = baselines[-1]
-    read = {each.topic for request in last.requests if request.api == "Fetch" for each in request.partitions}
+    read = {partition.topic for request in last.requests if request.api == "Fetch" for partition in request.partitions}
     seeded = [
         topic if all(topic in run.seeded for run in baselines) else None for topic in last.seeded if topic in read
     ]

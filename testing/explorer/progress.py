@@ -23,7 +23,10 @@ class Progress:
 
     @classmethod
     def read(cls, stored: Any) -> Progress:
-        """Reads what `dataclasses.asdict` has returned. :raises TypeError: it is something else"""
+        """Reads what `dataclasses.asdict` has returned.
+
+        :raises TypeError: it is something else
+        """
         return cls(**{name: list(map(str, texts)) for name, texts in {**stored}.items()})
 
     def for_programs(self, baselines: Sequence[Run]) -> Progress:

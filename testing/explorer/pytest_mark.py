@@ -110,7 +110,8 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
         return None
     from .pytest_runner import explore_item, help_with_item
 
-    timeout, board = item.stash.get(_TIMEOUT, None), _board_of(item)
+    timeout = item.stash.get(_TIMEOUT, None)
+    board = _board_of(item)
     if board is not None and _HELPS in item.stash:
         help_with_item(item, options, timeout, board, _worker(item.config))
         return True

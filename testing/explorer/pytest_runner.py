@@ -37,13 +37,14 @@ def explore_item(
     item: pytest.Item, nextitem: pytest.Item | None, options: Options, timeout: Any, board: Board | None
 ) -> tuple[list[pytest.TestReport], list[str]]:
     """Returns the reports of the run that matters, and the summary. `timeout` is that of pytest-timeout, or None."""
-    cache, key = getattr(item.config, "cache", None), f"klamm/explorer/{key_of(item)}"
+    cache = getattr(item.config, "cache", None)
+    key = f"klamm/explorer/{key_of(item)}"
     progress = None if cache is None else Progress.read(cache.get(key, {}))
     with _ItemRunner(item, timeout) as runner, board.own() if board else contextlib.nullcontext():
         exploration = explore(runner, options, progress=progress, board=board)
     if cache is not None and exploration.progress is not None:
         cache.set(key, asdict(exploration.progress))
-    first = next((each.run.details for each in exploration.findings if each.run.details), None)
+    first = next((finding.run.details for finding in exploration.findings if finding.run.details), None)
     reports: list[pytest.TestReport] = first or exploration.baseline.details
     lines = _describe(reports, exploration, is_verbose=item.config.getoption("verbose") > 1)
     # The runs have kept the fixtures of wider scopes. Those that the next test does not need end now.
@@ -71,7 +72,8 @@ class _ItemRunner:
     """
 
     def __init__(self, item: pytest.Item, timeout: Any) -> None:
-        self._item, self._timeout = item, timeout
+        self._item = item
+        self._timeout = timeout
         self._kit_run = KitRun((), None)
         self._failures: list[Failure] = []
 
@@ -84,7 +86,8 @@ class _ItemRunner:
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
         item: Any = self._item
-        self._kit_run, self._failures = KitRun(trial, patience_s), []
+        self._kit_run = KitRun(trial, patience_s)
+        self._failures = []
         if is_timed := self._timeout is not None and not self._timeout.func_only:
             item.ihook.pytest_timeout_cancel_timer(item=item)
             item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
@@ -150,7 +153,7 @@ def _kind_of(error: BaseException, test_name: str) -> FailureKind:
 
 
 def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_verbose: bool) -> list[str]:
-    report = next((each for each in reports if not each.passed), reports[-2])
+    report = next((report for report in reports if not report.passed), reports[-2])
     report.duration = exploration.seconds
     if exploration.baseline.is_skipped:
         return []
@@ -165,15 +168,17 @@ def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_
 
 def _add_findings(report: pytest.TestReport, exploration: Exploration) -> None:
     """Puts the cause below the traceback, and into the line of pytest's short summary."""
-    text, finding = "\n".join(findings_lines(exploration)), exploration.findings[0]
+    text = "\n".join(findings_lines(exploration))
+    finding = exploration.findings[0]
     if not report.failed and not hasattr(report, "wasxfail"):  # only the requests, or another worker, have shown it
         assert finding.run.failure is not None
-        report.outcome, report.longrepr = "failed", finding.run.failure.message
+        report.outcome = "failed"
+        report.longrepr = finding.run.failure.message
     longrepr: Any = report.longrepr
     if not hasattr(longrepr, "addsection"):
         report.sections.append(("Found by Klamm's explorer", text))
         return
     longrepr.addsection("Found by Klamm's explorer", text)
     if finding.cause and longrepr.reprcrash is not None:
-        cause = "; ".join(each.as_code() for each in finding.cause)
+        cause = "; ".join(cause.as_code() for cause in finding.cause)
         longrepr.reprcrash.message = f"{headline(finding.run).rstrip('.')}. Smallest cause: {cause}"

@@ -22,7 +22,7 @@ _HINTS: Final = {
 
 
 def as_code(cause: Cause) -> str:
-    """The fault as a line of a test."""
+    """Returns the fault as a line of a test."""
     return cause.as_code()
 
 
@@ -48,7 +48,9 @@ def finding_lines(finding: Finding, spell: Spelling = as_code) -> list[str]:
 def findings_lines(exploration: Exploration, spell: Spelling = as_code) -> list[str]:
     """Lists all findings."""
     lines = [line for finding in exploration.findings for line in finding_lines(finding, spell)]
-    if exploration.was_shared and any(not each.cause or each.failures < each.attempts for each in exploration.findings):
+    if exploration.was_shared and any(
+        not finding.cause or finding.failures < finding.attempts for finding in exploration.findings
+    ):
         lines.append("Several workers ran the test at once. If it uses a fixed file or port, mark it with share=False.")
     return lines
 
@@ -57,13 +59,19 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
     """Says what was tried, and what was not."""
     runs = [(trial, run) for trial, run in exploration.runs if trial]
     unfired = [trial for trial, run in runs if not run.fired]
-    found = len(exploration.findings)
-    verdict = "nothing found" if not found else "found a failure" if found == 1 else f"found {found} causes of failures"
+    finding_count = len(exploration.findings)
+    verdict = (
+        "nothing found"
+        if not finding_count
+        else "found a failure"
+        if finding_count == 1
+        else f"found {finding_count} causes of failures"
+    )
     excuses = sum(run.excuse is not None for _, run in runs)
     lines = [f"{verdict} in {count_of(len(exploration.runs), 'run')} ({exploration.seconds:.0f} s), {excuses} excused"]
     if tried := dict.fromkeys(trial for trial, run in runs if run.fired):
         lines.append(f"Tried: {_by_family(tried)}.")
-    elif not found and not exploration.plan:
+    elif not finding_count and not exploration.plan:
         lines.append(
             "No fault was tried."
             if len(exploration.runs) == 1
@@ -76,15 +84,16 @@ def summary_lines(exploration: Exploration, spell: Spelling = as_code) -> list[s
     for trial, run in runs:
         if run.excuse:
             excused.setdefault(run.excuse, []).append((trial, run))
-    for excuse, each in excused.items():
-        trial, run = each[0]
-        lines.append(f"Excused: {count_of(len(each), 'run')}, because {excuse}. The first:")
+    for excuse, excused_runs in excused.items():
+        trial, run = excused_runs[0]
+        lines.append(f"Excused: {count_of(len(excused_runs), 'run')}, because {excuse}. The first:")
         lines.append(f"    {_spelled(trial, spell)} -> {headline(run)}")
-    return [*lines, *(() if found else exploration.notes)]
+    return [*lines, *(() if finding_count else exploration.notes)]
 
 
 def _coverage_lines(exploration: Exploration) -> list[str]:
-    plan, tried = exploration.plan, exploration.tried.keys()
+    plan = exploration.plan
+    tried = exploration.tried.keys()
     if not plan:
         return []
     covered = tried | exploration.earlier
@@ -97,14 +106,14 @@ def _coverage_lines(exploration: Exploration) -> list[str]:
 
 
 def run_line(trial: Trial, run: Run, spell: Spelling = as_code) -> str:
-    """One line about one run."""
+    """Returns one line about one run."""
     outcome = "passed" if run.failure is None else "excused" if run.excuse else "FAILED"
     unfired = " (hit nothing)" if trial and not run.fired else ""
     return f"{outcome:7} {run.seconds:5.1f} s  {_spelled(trial, spell) or 'no fault'}{unfired}"
 
 
 def headline(run: Run) -> str:
-    """The first line of a failure."""
+    """Returns the first line of a failure."""
     return "" if run.failure is None else run.failure.message.strip().partition("\n")[0]
 
 

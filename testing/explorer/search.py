@@ -32,7 +32,7 @@ class Runner(Protocol):
     """Runs the test once, from a clean state."""
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
-        """With `patience_s`, no wait of the test takes longer than that."""
+        """Runs the test once with the trial's faults. With `patience_s`, no wait of the test takes longer than that."""
 
 
 @dataclass(slots=True)
@@ -112,7 +112,10 @@ class _Search:
     def __init__(
         self, runner: Runner, options: Options, board: Board | None, on_run: Callable[[Trial, Run], None]
     ) -> None:
-        self._runner, self._options, self._board, self._on_run = runner, options, board, on_run
+        self._runner = runner
+        self._options = options
+        self._board = board
+        self._on_run = on_run
         work = Work()
         self._edit = board.edit if board else lambda: nullcontext(work)
         self._norm: Norm | None = None
@@ -134,13 +137,17 @@ class _Search:
         return result
 
     def _search(self, baselines: list[Run], progress: Progress) -> None:
-        result, options = self._result, self._options
+        result = self._result
+        options = self._options
         plan = make_plan(baselines, options)
-        result.plan, result.notes, result.earlier = plan.trials, plan.notes, progress.passed_of(plan.trials)
+        result.plan = plan.trials
+        result.notes = plan.notes
+        result.earlier = progress.passed_of(plan.trials)
         first, rest = progress.order(plan.trials)
         self._norm = Norm.of(result.baseline)
         with self._edit() as work:
-            work.norm, work.waiting = self._norm, [*first, *rest][: int(min(options.runs, len(plan.trials)))]
+            work.norm = self._norm
+            work.waiting = [*first, *rest][: int(min(options.runs, len(plan.trials)))]
         spent_s = result.seconds  # the time for shrinking and repeating is not part of the budget
         while trial := self._take(only=first if spent_s >= options.seconds else None):
             run = self._run(trial)
@@ -159,7 +166,9 @@ class _Search:
         self._collect()
         with self._edit() as work:
             work.waiting = [
-                each for each in work.waiting if (only is None or each in only) and not self._is_known(each)
+                candidate
+                for candidate in work.waiting
+                if (only is None or candidate in only) and not self._is_known(candidate)
             ]
             return work.waiting.pop(0) if work.waiting else ()
 
@@ -190,9 +199,9 @@ class _Search:
             findings.append(finding if findings else self._repeat(finding))
 
     def _is_known(self, trial: Trial) -> bool:
-        """True if the trial has the cause of a finding in it, even if it hits another request of the same kind."""
+        """Returns True if the trial contains a finding's cause, even if it hits another request of the same kind."""
         shapes = set(map(_shape, trial))
-        return any(shapes.issuperset(map(_shape, each.cause)) for each in self._result.findings)
+        return any(shapes.issuperset(map(_shape, finding.cause)) for finding in self._result.findings)
 
     def _run(self, trial: Trial, patience_s: float | None = None) -> Run:
         run = self._runner(trial, patience_s)
@@ -209,7 +218,7 @@ class _Search:
         deadline = self._result.seconds + _SHRINK_SECONDS_MAX
         while self._result.seconds < deadline:
             tried = {trial for trial, _ in self._result.runs}
-            trial = next((each for each in _smaller(finding.cause) if each not in tried), None)
+            trial = next((candidate for candidate in _smaller(finding.cause) if candidate not in tried), None)
             if trial is None:
                 break
             run = self._run(trial, self._patience(finding))

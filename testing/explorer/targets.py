@@ -51,7 +51,9 @@ def find_targets(runs: Sequence[Sequence[SeenRequest]], clients: Sequence[str], 
     :param inputs: topics that the test writes to with a client of its own, which is not under test
     """
     named = [list(dict.fromkeys(selector for request in run for selector in _selectors(request))) for run in runs]
-    stable = set.intersection(*({(name, getattr(each, name)) for each in run for name in _NAMES} for run in named))
+    stable = set.intersection(
+        *({(name, getattr(request, name)) for request in run for name in _NAMES} for run in named)
+    )
     targets: dict[Selector, Target] = {}
     for selector in named[-1]:
         if (clients and selector.client not in clients) or (selector.api == "Produce" and selector.topic in inputs):
@@ -66,7 +68,7 @@ def find_targets(runs: Sequence[Sequence[SeenRequest]], clients: Sequence[str], 
 
 
 def _selectors(request: SeenRequest) -> Iterator[Selector]:
-    topics: list[str | None] = [each.topic for each in request.partitions] if request.api in _BY_TOPIC else []
+    topics: list[str | None] = [partition.topic for partition in request.partitions] if request.api in _BY_TOPIC else []
     for topic in topics or [None]:
         yield Selector(
             api=request.api,

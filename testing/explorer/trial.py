@@ -69,7 +69,7 @@ class Run:
 
 
 def family_of(cause: Cause) -> str:
-    """The name by which a user chooses or skips this fault."""
+    """Returns the name by which a user chooses or skips this fault."""
     if isinstance(cause, BadRecord):
         return "bad_record" if cause.kind in VALUES else f"{cause.kind}_record"
     if cause.selector.partition is not None:
@@ -80,6 +80,6 @@ def family_of(cause: Cause) -> str:
 
 
 def kind_of(trial: Trial) -> str:
-    """The family of a trial as a whole."""
+    """Returns the family of a trial as a whole."""
     families = tuple(map(family_of, trial))
     return families[0] if len(trial) == 1 else "refusal_kill" if families == ("refusal", "kill") else MIXED

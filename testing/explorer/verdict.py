@@ -33,15 +33,15 @@ class Norm:
 
     @classmethod
     def of(cls, run: Run) -> Norm:
-        reads = [each for each in run.requests if each.api in ("Fetch", "ShareFetch")]
+        reads = [request for request in run.requests if request.api in ("Fetch", "ShareFetch")]
         offsets = {
-            (each.topic, each.partition, (each.offset or 0) + index)
+            (partition.topic, partition.partition, (partition.offset or 0) + index)
             for request in reads
-            for each in request.partitions
-            for index in range(each.records - each.ends_with_marker)
+            for partition in request.partitions
+            for index in range(partition.records - partition.ends_with_marker)
         }
         return cls(
-            reads=any(each.port in run.program_ports or not run.program_ports for each in reads),
+            reads=any(request.port in run.program_ports or not run.program_ports for request in reads),
             fetched=Counter(topic for topic, _, _ in offsets),
             written=_written(run.requests),
         )
@@ -79,7 +79,7 @@ def _possible_loss(run: Run, norm: Norm) -> str | None:
 
     Requests do not show which records a filter has dropped, so such a record looks the same as a lost one.
     """
-    refused = {each.topic for each in _partitions(run.requests, "Produce") if each.error == REFUSAL}
+    refused = {partition.topic for partition in _partitions(run.requests, "Produce") if partition.error == REFUSAL}
     before = list(takewhile(lambda request: request.error != REFUSAL, run.requests))
     committed = _committed(run.requests)
     for topic in refused:
@@ -87,7 +87,8 @@ def _possible_loss(run: Run, norm: Norm) -> str | None:
         # A topic whose name differs from run to run is taken for the largest one.
         normal = norm.written[topic] or max(norm.written.values(), default=0)
         fetched = sum(norm.fetched[name] for name in inputs) or max(norm.fetched.values(), default=1)
-        count, written = sum(committed[name] for name in inputs), _written(before)[topic]
+        count = sum(committed[name] for name in inputs)
+        written = _written(before)[topic]
         if written < count * max(normal // fetched, 1):
             return (
                 f"results may be lost: the program has committed {count_of(count, 'record')}, but had written only "
@@ -101,10 +102,12 @@ def _committed(requests: Sequence[SeenRequest]) -> Counter[str]:
     counts: Counter[str] = Counter()
     offsets: dict[tuple[str | None, str, int | None], int] = {}
     for request in _in_effect(requests):
-        for each in request.partitions:
-            if request.api in ("OffsetCommit", "TxnOffsetCommit") and each.error is None:
-                offsets[request.group, each.topic, each.partition] = each.offset or 0
-            counts[each.topic] += sum(last + 1 - first for first, last, how in each.acknowledged if how == "accept")
+        for partition in request.partitions:
+            if request.api in ("OffsetCommit", "TxnOffsetCommit") and partition.error is None:
+                offsets[request.group, partition.topic, partition.partition] = partition.offset or 0
+            counts[partition.topic] += sum(
+                last + 1 - first for first, last, how in partition.acknowledged if how == "accept"
+            )
     for (_, topic, _), offset in offsets.items():
         counts[topic] += offset
     return +counts
@@ -112,13 +115,13 @@ def _committed(requests: Sequence[SeenRequest]) -> Counter[str]:
 
 def _written(requests: Sequence[SeenRequest]) -> Counter[str]:
     counts: Counter[str] = Counter()
-    for each in _partitions(_in_effect(requests), "Produce"):
-        counts[each.topic] += 0 if each.error else each.records
+    for partition in _partitions(_in_effect(requests), "Produce"):
+        counts[partition.topic] += 0 if partition.error else partition.records
     return counts
 
 
 def _partitions(requests: Sequence[SeenRequest], api: str) -> Iterator[SeenPartition]:
-    return (each for request in requests if request.api == api for each in request.partitions)
+    return (partition for request in requests if request.api == api for partition in request.partitions)
 
 
 def _in_effect(requests: Sequence[SeenRequest]) -> list[SeenRequest]:

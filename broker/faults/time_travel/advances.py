@@ -73,19 +73,19 @@ class Advances:
         self._all = sorted(advances, key=lambda advance: advance.began_ms)
 
     def for_member(self, member: MemberKey, since_ms: int) -> int:
-        """The advances since this time, during which the member was silent."""
-        silent = (each for each in self._all if member in each.silent_members)
-        return sum(each.duration_ms for each in silent if since_ms <= each.began_ms)
+        """Returns the advances since this time, during which the member was silent."""
+        silent = (advance for advance in self._all if member in advance.silent_members)
+        return sum(advance.duration_ms for advance in silent if since_ms <= advance.began_ms)
 
     def for_transaction(self, opened_ms: int) -> int:
-        return sum(each.duration_ms for each in self._all if opened_ms <= each.began_ms)
+        return sum(advance.duration_ms for advance in self._all if opened_ms <= advance.began_ms)
 
     def for_stored(self, stored_ms: int) -> int:
-        """For what a broker has stamped with this time, such as a committed offset."""
-        return sum(each.duration_ms for each in self._all if stored_ms <= (each.stored_by_ms or -1))
+        """Returns the time added to something with the timestamp `stored_ms`, such as a committed offset."""
+        return sum(advance.duration_ms for advance in self._all if stored_ms <= (advance.stored_by_ms or -1))
 
     def of_log(self, log: str) -> list[AgedPart]:
-        """The parts of a log that were aged, the longest and youngest first."""
+        """Returns the parts of a log that were aged, the longest and youngest first."""
         parts: list[AgedPart] = []
         added_ms = 0
         for advance in reversed(self._all):
@@ -97,18 +97,20 @@ class Advances:
 
 
 def added_below(parts: list[AgedPart], end_offset: int) -> int:
-    """What was added to the age of all records below this offset."""
+    """Returns what was added to the age of all records below this offset."""
     return max((part.added_ms for part in parts if end_offset <= part.end.offset), default=0)
 
 
 def deleted_below(parts: list[AgedPart], segments: Sequence[SegmentAge], config: LogConfig, now_ms: int) -> int:
-    """The offset below which retention deletes. That is never past the end of the log at the last advance.
+    """Returns the offset below which retention deletes. That is never past the end of the log at the last advance.
 
     It may be inside a segment: a replica that was down during an advance has begun no new one there.
     """
     aged = [
-        each._replace(max_timestamp_ms=-1, modified_ms=written_ms(each, now_ms) - added_below(parts, each.end_offset))
-        for each in segments
+        segment._replace(
+            max_timestamp_ms=-1, modified_ms=written_ms(segment, now_ms) - added_below(parts, segment.end_offset)
+        )
+        for segment in segments
     ]
     count = deletable_segments(
         aged,
@@ -127,16 +129,19 @@ def written_ms(segment: SegmentAge, now_ms: int) -> int:
 
 
 def compacted_below(parts: list[AgedPart], config: LogConfig, now_ms: int) -> int:
-    """All that min.compaction.lag.ms allows. The dirty ratio only says when a cleaner finds the work worthwhile."""
+    """Returns the highest offset below which min.compaction.lag.ms allows compaction.
+
+    The dirty ratio only says when a cleaner finds the work worthwhile.
+    """
     lag_ms = config.min_compaction_lag_ms
     return _older_than(parts, lag_ms, now_ms) if lag_ms else parts[0].end.offset
 
 
 def expired_below(parts: list[AgedPart], config: LogConfig, now_ms: int) -> int:
-    """The offset below which tombstones and markers go, as if they had been compacted at the earliest moment."""
+    """Returns the offset below which tombstones and markers go, as if compacted at the earliest moment."""
     kept_ms = config.min_compaction_lag_ms + config.delete_retention_ms
-    return max((each.end.offset for each in parts if now_ms - each.stored_by_ms + each.added_ms >= kept_ms), default=0)
+    return max((part.end.offset for part in parts if now_ms - part.stored_by_ms + part.added_ms >= kept_ms), default=0)
 
 
 def _older_than(parts: list[AgedPart], age_ms: int, now_ms: int) -> int:
-    return max((each.end.offset for each in parts if now_ms - each.end.newest_ms + each.added_ms >= age_ms), default=0)
+    return max((part.end.offset for part in parts if now_ms - part.end.newest_ms + part.added_ms >= age_ms), default=0)

@@ -34,14 +34,20 @@ class Clients:
     """Lives on the broker's event loop."""
 
     def __init__(self, is_connected: Callable[[int], bool], held: Callable[[], Iterable[SeenRequest]]) -> None:
-        """`is_connected` is for connections of Kafka's protocol. `held` returns what faults keep waiting."""
+        """Starts with no known clients.
+
+        `is_connected` is for connections of Kafka's protocol. `held` returns what faults keep waiting.
+        """
         self._is_connected = is_connected
         self._held = held
         self._members: dict[MemberKey, _Last] = {}  # oldest first
         self._producers: dict[str, _Last] = {}  # by transactional id; oldest first
 
     def saw(self, request: SeenRequest) -> None:
-        """Call this when a request ends, and for those that have not before a `report`."""
+        """Remembers a client's latest request.
+
+        Call this when a request ends, and for those that have not before a `report`.
+        """
         if request.error in _SENT_AWAY and request.group is not None and request.api not in _MEMBER_APIS:
             self._note_sent_away(request)
         if request.group is not None and request.member_id and request.api in _MEMBER_APIS:
@@ -50,18 +56,21 @@ class Clients:
             _remember(self._producers, request.transactional_id, request)
 
     def _note_sent_away(self, request: SeenRequest) -> None:
-        """A member may learn of its new coordinator from a request without its member id, such as OffsetFetch."""
+        """Copies the request's error to the members on its connection.
+
+        A member may learn of its new coordinator from a request without its member id, such as OffsetFetch.
+        """
         for member, last in self._members.items():
             if (member[0], last.request.connection) == (request.group, request.connection):
                 self._members[member] = last._replace(request=replace(last.request, error=request.error))
 
     def heard_s(self, member: MemberKey) -> float:
-        """When this broker last answered the member, by the monotonic clock; 0 if it never has."""
+        """Returns when this broker last answered the member, by the monotonic clock; 0 if it never has."""
         last = self._members.get(member)
         return 0 if last is None else last.heard_s
 
     async def report(self) -> dict[str, Any]:
-        """The state of each client, with the time of its last request: another broker may have had a later one."""
+        """Returns the state of each client, with the time of its last request: another broker may have a later one."""
         for _ in range(_LOOP_ROUNDS):  # the end of a process that was just killed may be waiting to be read
             await asyncio.sleep(0.001)
         lasts = (*self._members.values(), *self._producers.values())
@@ -91,11 +100,14 @@ def state_of(last: SeenRequest, is_open: bool, held: Iterable[SeenRequest]) -> s
     if not is_open:
         return "moved" if last.error in _SENT_AWAY else "closed"
     is_swallowed = last.outcome in ("request_lost", "response_lost")
-    return "held" if is_swallowed or any(_blocks(each, last) for each in held) else "alive"
+    return "held" if is_swallowed or any(_blocks(request, last) for request in held) else "alive"
 
 
 def _blocks(held: SeenRequest, last: SeenRequest) -> bool:
-    """With Kafka's protocol a held request blocks all behind it on its connection. Calls of gRPC are independent."""
+    """Returns True if the held request blocks the client that sent `last`.
+
+    With Kafka's protocol a held request blocks all behind it on its connection. Calls of gRPC are independent.
+    """
     if held.api in _MEMBER_APIS and (held.group, held.member_id) == (last.group, last.member_id):
         return True
     return held.version is not None and last.version is not None and held.connection == last.connection

@@ -89,7 +89,7 @@ class TimeCommands:
         self._task = asyncio.create_task(self._run(), name="moved-time")
 
     async def stop(self) -> None:
-        """Call it before the logs are closed."""
+        """Stops applying moved time. Call it before the logs are closed."""
         async with self._one_at_a_time:
             self._is_stopped = True
             await end_tasks(self._task)
@@ -117,7 +117,10 @@ class TimeCommands:
         }
 
     async def _apply(self, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Optional arguments: `advance`, and `dead_members` and `dead_producers`, whose time is over in any case."""
+        """Expires all that is due, and returns the progress.
+
+        Optional arguments: `advance`, and `dead_members` and `dead_producers`, whose time is over in any case.
+        """
         async with self._one_at_a_time:
             if self._is_stopped:
                 return self._progress(["it is stopping"])
@@ -142,7 +145,7 @@ class TimeCommands:
             self._logs.forget()
 
     def _progress(self, waiting: list[str]) -> dict[str, Any]:
-        """The part of every result that tells the kit whether to ask again."""
+        """Returns the part of every result that tells the kit whether to ask again."""
         shards = [shard for coordinator in self._coordinators for shard in coordinator.shards()]
         loading = [f"{shard} is being loaded" for shard in shards if shard.state is ShardState.LOADING]
         image = self._image()
@@ -162,7 +165,7 @@ class ShareTimeTravel:
         self._last_began_ms = 0
 
     def apply(self, began_ms: int, duration_ms: int) -> None:
-        """The kit repeats an advance until all its effects are there."""
+        """Ages the share partitions once for each advance, although the kit repeats it until it is complete."""
         if began_ms <= self._last_began_ms:
             return
         self._last_began_ms = began_ms
@@ -172,7 +175,10 @@ class ShareTimeTravel:
                 led.changed()
 
     def unfinished(self) -> list[str]:
-        """A copy that reached the ladder after the logs were marked would not be aged."""
+        """Describes the partitions whose released jobs are still being copied.
+
+        A copy that reached the ladder after the logs were marked would not be aged.
+        """
         busy = [led for led in self._share_manager.partitions if led.postponer.task and not led.postponer.problem]
         return [f"{led.partition}: its released jobs are being copied" for led in busy]
 
@@ -190,7 +196,8 @@ class DelayTimeTravel:
 
     def apply(self) -> list[str]:
         """Returns what is not finished. Nobody waits for a mover that is stuck: the status shows it."""
-        movers, waiting = self._movers, []
+        movers = self._movers
+        waiting = []
         for mover in movers.all:
             partition = movers.partitions.get(mover.topic, mover.name.partition)
             start = 0 if partition is None else partition.log.log_start_offset
@@ -212,7 +219,8 @@ def age_transactions(coordinator: TransactionCoordinator, advances: Advances, de
     waiting = []
     for shard in coordinator.shards():
         for entry in tuple(shard.entries.values()) if shard.state is ShardState.ACTIVE else ():
-            transaction, metadata = entry.machine, entry.machine.metadata
+            transaction = entry.machine
+            metadata = entry.machine.metadata
             if metadata is None:
                 waiting.append(f"the expiry of the transactional id {entry.key} is not replicated")
             elif _began_by(metadata, dead.get(entry.key, -1)) or _is_due(metadata, shard, advances):
@@ -239,7 +247,8 @@ def _began_by(metadata: TransactionMetadata, timestamp_ms: int) -> bool:
 
 def _is_due(metadata: TransactionMetadata, shard: TransactionShard, advances: Advances) -> bool:
     if metadata.started_ms is None and not metadata.state.is_prepare:
-        since_ms, limit_ms = metadata.updated_ms, shard.context.transactions.expiration_ms
+        since_ms = metadata.updated_ms
+        limit_ms = shard.context.transactions.expiration_ms
         added_ms = advances.for_stored(since_ms)
     else:
         since_ms = metadata.started_ms or metadata.updated_ms
@@ -257,7 +266,8 @@ class AdvanceFiles:
 
     def __init__(self, shared_folder: Path, own_folder: Path) -> None:
         self.advances = Advances()
-        self._shared, self._own = shared_folder / ADVANCES_FILE, own_folder / ADVANCES_FILE
+        self._shared = shared_folder / ADVANCES_FILE
+        self._own = own_folder / ADVANCES_FILE
         self._values: dict[str, Any] = {}  # as in the files: the advances as JSON, by the time at which they began
         self._version: tuple[int, int] | None = None  # of the shared file, when it was last read
         with suppress(FileNotFoundError, ValueError):

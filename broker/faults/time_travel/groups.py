@@ -34,18 +34,21 @@ class GroupTimeTravel:
                     yield shard, entry
 
     def members(self) -> list[list[Any]]:
-        """Group id, member id, how long it has been quiet, and whether it is connected, if the group knows."""
+        """Returns each member's group id, member id, how long it has been quiet, and whether it is connected, if the
+        group knows.
+        """
         return [
-            [entry.key, each.member_id, each.quiet_ms, _is_connected(each)]
+            [entry.key, member.member_id, member.quiet_ms, _is_connected(member)]
             for shard, entry in self._entries()
-            for each in _timeouts(shard, entry)
+            for member in _timeouts(shard, entry)
         ]
 
     async def end_sessions(self, dead: Container[MemberKey]) -> list[str]:
         """Removes the members whose time is over, and those in `dead` whatever their time."""
         waiting = []
         for shard, entry in self._entries():
-            overdue, passed_over = [], []
+            overdue = []
+            passed_over = []
             for member in _timeouts(shard, entry):
                 key = (entry.key, member.member_id)
                 is_late = self._is_late(shard, key, member)
@@ -64,7 +67,7 @@ class GroupTimeTravel:
         return added_ms > 0 and added_ms >= member.session_left_ms
 
     def _is_late(self, shard: GroupShard, key: MemberKey, member: MemberTimeouts) -> bool:
-        """True if the rebalance has waited long enough for the member."""
+        """Returns True if the rebalance has waited long enough for the member."""
         if member.rebalance_left_ms is None:
             return False
         since_ms = max(self._heard_ms(shard, key), shard.clock.wall_ms() - member.rebalance_waited_ms)
@@ -87,24 +90,33 @@ class GroupTimeTravel:
         return waiting
 
     def _has_old_offsets(self, shard: GroupShard, entry: GroupEntry) -> bool:
-        """Other groups are left alone: the expiry would also remove one that is only empty."""
-        added_ms, wall_ms = self._advances.for_stored, shard.clock.wall_ms()
+        """Returns True if moved time may have expired offsets of the group.
+
+        Other groups are left alone: the expiry would also remove one that is only empty.
+        """
+        added_ms = self._advances.for_stored
+        wall_ms = shard.clock.wall_ms()
         offsets = shard.offsets.latest(entry.key).values()
-        if any(each.expire_timestamp_ms is not None and added_ms(each.commit_timestamp_ms) for each in offsets):
+        if any(
+            committed.expire_timestamp_ms is not None and added_ms(committed.commit_timestamp_ms)
+            for committed in offsets
+        ):
             return True
-        since_ms = min((each.commit_timestamp_ms for each in offsets), default=entry.machine.offsets_expire_since_ms)
+        since_ms = min(
+            (committed.commit_timestamp_ms for committed in offsets), default=entry.machine.offsets_expire_since_ms
+        )
         if since_ms is None or not added_ms(since_ms):
             return False
         return wall_ms - since_ms + added_ms(since_ms) >= shard.context.config.offsets_retention_ms
 
 
 def _is_connected(member: MemberTimeouts) -> bool | None:
-    """For a member of which no broker has seen a request."""
+    """Returns whether a member is connected, for use when no broker has seen a request from it."""
     if member.client_id is None:
         return False  # no harm is done if it does live: it is given another member id
     return member.client_id.startswith(KIT_CLIENT_PREFIX) or member.is_connected
 
 
 def _timeouts(shard: GroupShard, entry: GroupEntry) -> list[MemberTimeouts]:
-    found = group_with_members(shard, entry.key)
-    return [] if found is None else found[1].member_timeouts(shard.clock.monotonic_ms())
+    group = group_with_members(shard, entry.key)
+    return [] if group is None else group[1].member_timeouts(shard.clock.monotonic_ms())

@@ -53,17 +53,23 @@ class LogTimeTravel:
         self._purged: dict[str, tuple[int, int]] = {}  # by log: below which offset, and after how many advances
 
     def _partitions(self) -> list[Partition]:
-        found = self._replicas.partitions.by_name.values()
-        return [each for each in found if not is_internal_topic(each.topic) and each.log.failure is None]
+        partitions = self._replicas.partitions.by_name.values()
+        return [
+            partition
+            for partition in partitions
+            if not is_internal_topic(partition.topic) and partition.log.failure is None
+        ]
 
     def mark(self) -> dict[str, list[Any]]:
         """Begins new segments. Returns for each log with records: whether this broker leads it, and its `LogEnd`."""
-        now_ms, ends = self._clock.wall_ms(), {}
+        now_ms = self._clock.wall_ms()
+        ends = {}
         for partition in self._partitions():
-            log, leads = partition.log, partition.leader is not None
+            log = partition.log
+            leads = partition.leader is not None
             end_offset = log.log_end_offset if leads else partition.high_watermark
             if end_offset:
-                times = [written_ms(each, now_ms) for each in _segments(log) if each.size_bytes]
+                times = [written_ms(segment, now_ms) for segment in _segments(log) if segment.size_bytes]
                 ends[str(partition.topic_id_partition)] = [leads, end_offset, max(times, default=now_ms)]
             if leads and end_offset:
                 log.roll(now_ms)
@@ -82,12 +88,13 @@ class LogTimeTravel:
                 reason = None if partition.closed is not None else str(error)
             if reason is not None:
                 waiting.append(f"{partition}: {reason}")
-        if any(_has_deleted_segment(each.log) for each in self._partitions()):
+        if any(_has_deleted_segment(partition.log) for partition in self._partitions()):
             await self._logs.apply_retention()
         return waiting
 
     async def _apply_to(self, partition: Partition, parts: list[AgedPart]) -> str | None:
-        log, end_offset = partition.log, parts[0].end.offset
+        log = partition.log
+        end_offset = parts[0].end.offset
         if partition.leader is not None and (log.config.compacted or partition.high_watermark < end_offset):
             partition.leader.log_start_advanced()  # with that, idle followers also learn how far all are compacted
         if log.segments.active.base_offset < end_offset <= log.log_end_offset:
@@ -104,15 +111,16 @@ class LogTimeTravel:
         return "it waits until all replicas are compacted" if is_withheld else None
 
     def _in_sync(self, partition: Partition) -> tuple[int, ...]:
-        found = self._image().partition(*partition.topic_id_partition)
-        return () if found is None or found.leader is None else found.isr
+        state = self._image().partition(*partition.topic_id_partition)
+        return () if state is None or state.leader is None else state.isr
 
     def _is_replicating(self, partition: Partition) -> bool:
         needed = partition.config.effective_min_insync_replicas(partition.replication_factor)
         return partition.in_isr and len(self._in_sync(partition)) >= needed
 
     def _forget_idle_producers(self, log: PartitionLog, parts: list[AgedPart]) -> None:
-        states, limit_ms = log.producer_states, self._logs.producer_id_expiration_ms
+        states = log.producer_states
+        limit_ms = self._logs.producer_id_expiration_ms
         for producer_id in tuple(states):
             entry = states.get(producer_id)
             if entry is None or entry.transaction_start is not None:
@@ -128,7 +136,9 @@ class LogTimeTravel:
 
         Returns what is not finished. Nobody waits for a bucket that is down.
         """
-        log, bucket, commit_start = partition.log, self._bucket, self._replicas.commit_start
+        log = partition.log
+        bucket = self._bucket
+        commit_start = self._replicas.commit_start
         if partition.leader is None or log.damage or bucket is None or commit_start is None:
             return None
         if (ages := bucket.ages(partition)) is None:
@@ -146,7 +156,8 @@ class LogTimeTravel:
 
     def _delete(self, partition: Partition, parts: list[AgedPart]) -> list[int]:
         """Applies retention if this broker leads. Returns the followers in sync that have not done the same."""
-        log, leader = partition.log, partition.leader
+        log = partition.log
+        leader = partition.leader
         if leader is None or log.damage:
             return []
         wanted = deleted_below(parts, _segments(log), log.config, self._clock.wall_ms())
@@ -154,13 +165,15 @@ class LogTimeTravel:
             wanted = max(min(wanted, log.uploaded_below), partition.start_offset)
         if (start := min(wanted, partition.high_watermark)) > log.log_start_offset:
             leader.advance_log_start_to(Offset(start))
-        starts, in_sync = leader.follower_log_starts, self._in_sync(partition)
-        followers = [each for each in leader.state.followers if each in in_sync]
-        return [each for each in followers if starts.get(each, 0) < log.log_start_offset]
+        starts = leader.follower_log_starts
+        in_sync = self._in_sync(partition)
+        followers = [follower for follower in leader.state.followers if follower in in_sync]
+        return [follower for follower in followers if starts.get(follower, 0) < log.log_start_offset]
 
     async def _compact(self, partition: Partition, parts: list[AgedPart]) -> bool:
         """Returns True if tombstones or markers wait for other replicas, all of which are in sync."""
-        log, key = partition.log, partition.topic_id_partition
+        log = partition.log
+        key = partition.topic_id_partition
         cleaner = self._logs.logs.manager_of(key).cleaner
         if not cleaner.may_clean(log):
             return False
