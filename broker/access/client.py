@@ -28,11 +28,11 @@ class Client:
     def may(
         self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME, *, audited: bool = True
     ) -> bool:
-        """See `Authorizer.allows`."""
+        """Returns True if the client may do this; see `Authorizer.allows`."""
         return self.authorizer.allows(self.identity, operation, resource_type, name, audited=audited)
 
     def log_change(self, kind: str, **fields: object) -> None:
-        """For the audit trail: the client has this broker change something that the controllers do not hear of."""
+        """Adds a change to the audit trail that this broker makes without the controllers."""
         log_change(self.identity.principal, self.identity.host, kind, fields)
 
     @property
@@ -41,21 +41,24 @@ class Client:
         return None if self.is_free else _SeesTopic(self)
 
     def topics(self, operation: Operation, names: Iterable[str], *, audited: bool = True) -> frozenset[str]:
-        """Those of the topics with which the client may do this."""
+        """Returns those of the topics with which the client may do this."""
         return frozenset(
             name for name in frozenset(names) if self.may(operation, ResourceType.TOPIC, name, audited=audited)
         )
 
     def group_error(self, operation: Operation, group_id: str) -> ErrorCode:
-        """GROUP_AUTHORIZATION_FAILED, or NONE if the client may do this with the group."""
+        """Returns GROUP_AUTHORIZATION_FAILED, or NONE if the client may do this with the group."""
         return ErrorCode.NONE if self.may(operation, ResourceType.GROUP, group_id) else _GROUP
 
     def transactional_id_error(self, operation: Operation, transactional_id: str) -> ErrorCode:
-        """TRANSACTIONAL_ID_AUTHORIZATION_FAILED, or NONE if the client may do this with the transactional id."""
+        """Returns TRANSACTIONAL_ID_AUTHORIZATION_FAILED, or NONE if the client may do this with the id."""
         return ErrorCode.NONE if self.may(operation, ResourceType.TRANSACTIONAL_ID, transactional_id) else _ID
 
     def settings_error(self, resource_type: int, name: str) -> ErrorCode:
-        """The error if the client may not see the settings of a resource, or NONE. The type has Kafka's number."""
+        """Returns the error if the client may not see the settings of a resource, or NONE.
+
+        The type has Kafka's number.
+        """
         kind, name = settings_resource(resource_type, name)
         return ErrorCode.NONE if self.may(Operation.DESCRIBE_CONFIGS, kind, name) else AUTHORIZATION_FAILED[kind]
 

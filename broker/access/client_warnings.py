@@ -61,21 +61,25 @@ class ClientWarnings:
     def add(self, kind: WarningKind, client_id: str, library: str, host: str, facts: dict[str, Any]) -> None:
         """Counts a mistake, and logs it if it is the first of this kind and client. Names in `facts` must be short."""
         client_id = without_serial_number(client_id[:NAME_LENGTH_MAX])
-        findings, now_ms = self._findings[kind], self._clock.wall_ms()
+        findings = self._findings[kind]
+        now_ms = self._clock.wall_ms()
         self.counts[kind] += 1
         finding = findings.get(client_id)
         if finding is None or now_ms - finding.last_ms > KEPT_MS:
             finding = Finding(kind, client_id, library, host, facts, now_ms, now_ms)
             self._log.warning("client_warning kind=%s client_id=%r host=%s %s", kind, client_id, host, _Text(finding))
         else:
-            finding.library, finding.host, finding.facts, finding.last_ms = library, host, facts, now_ms
+            finding.library = library
+            finding.host = host
+            finding.facts = facts
+            finding.last_ms = now_ms
             finding.count += 1
         _keep(findings, client_id, finding, CLIENTS_MAX)
         if self.on_finding is not None:
             self.on_finding(finding)
 
     def current(self) -> Iterator[Finding]:
-        """The findings of the last day."""
+        """Yields the findings of the last day."""
         oldest_ms = self._clock.wall_ms() - KEPT_MS
         for findings in self._findings.values():
             yield from (finding for finding in findings.values() if finding.last_ms >= oldest_ms)
@@ -85,7 +89,8 @@ class ClientWarnings:
         now_ms = self._clock.monotonic_ms()
         began_ms, count = self._series.pop(key, (now_ms, 0))
         if now_ms - began_ms > within_ms:
-            began_ms, count = now_ms, 0
+            began_ms = now_ms
+            count = 0
         if count + 1 < length:
             _keep(self._series, key, (began_ms, count + 1), SERIES_MAX)
         return count + 1 >= length

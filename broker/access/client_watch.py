@@ -66,12 +66,12 @@ class ClientWatch:
             self._warn(WarningKind.REFUSED_RECORDS, topic=topic[:NAME_LENGTH_MAX], error=outcome.error.name)
 
     def wrote_without_all_acks(self, topic: str, acks: int) -> None:
-        found = self._image().topics.get(topic)
-        if acks in (0, 1) and found is not None and len(found.partitions[0].replicas) > 1:
+        topic_image = self._image().topics.get(topic)
+        if acks in (0, 1) and topic_image is not None and len(topic_image.partitions[0].replicas) > 1:
             self._warn(WarningKind.WEAK_ACKS, topic=topic, acks=acks)
 
     def got_producer_id(self) -> None:
-        """Call it for a new idempotent producer without transactions."""
+        """Notes a new idempotent producer without transactions, and warns if the client starts too many."""
         key = WarningKind.PRODUCER_PER_RECORD, without_serial_number(self._client_id), self._host
         if self._warnings.completes_series(key, PRODUCERS_PER_MINUTE_MAX, 60_000):
             self._warn(WarningKind.PRODUCER_PER_RECORD, count=PRODUCERS_PER_MINUTE_MAX)
@@ -79,31 +79,32 @@ class ClientWatch:
     # --- consumers -------------------------------------------------------------------------------------------
 
     def read_uncommitted(self, topic: str) -> None:
-        """Call it if the client got records of a partition that has aborted transactions."""
+        """Notes that the client got records of a partition that has aborted transactions."""
         if self._client_id not in _VIEWERS:
             self._warn(WarningKind.ABORTED_RECORDS_READ, topic=topic)
 
     def committed(self, request: OffsetCommitRequest, errors: Sequence[ErrorCode]) -> None:
         if not errors or any(errors):
             return
-        first, group = request.offsets[0], request.group_id[:NAME_LENGTH_MAX]
+        first = request.offsets[0]
+        group = request.group_id[:NAME_LENGTH_MAX]
         series = hash((self._client_id, self._host, group, request.member_id))
         # Libraries commit either the partition of the record, or all that they have.
         partitions = series, first.topic, first.partition, len(request.offsets)
-        advance = self._warnings.advance_of(partitions, sum([each.offset for each in request.offsets]))
+        advance = self._warnings.advance_of(partitions, sum([offset.offset for offset in request.offsets]))
         if advance != 1:
             self._warnings.end_series(series)
         elif self._warnings.completes_series(series, SINGLE_COMMITS_MAX, _SINGLE_COMMITS_MS):
             self._warn(WarningKind.COMMIT_PER_RECORD, group=group, count=SINGLE_COMMITS_MAX)
 
     def let_locks_expire(self, group: str, topic: str, lock_ms: int) -> None:
-        """Call it if locks of a share group's member have ended by time while the member was connected."""
+        """Notes that locks of a share group's member have expired while the member was connected."""
         self._warn(WarningKind.EXPIRED_LOCKS, group=group[:NAME_LENGTH_MAX], topic=topic, lock_ms=lock_ms)
 
     # --- topics ----------------------------------------------------------------------------------------------
 
     def creates_by_use(self, names: Iterable[str]) -> None:
-        """Call it before missing topics are created because the client has asked for them."""
+        """Notes that missing topics are about to be created because the client has asked for them."""
         for name in islice(names, _NEW_NAMES_MAX):
             meant = meant_topic(name, islice(self._image().topics, _COMPARED_TOPICS_MAX))
             if meant is not None:

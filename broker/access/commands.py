@@ -77,7 +77,10 @@ class ClientCommands:
         on_throttle: Callable[[int], None],
         watch: ClientWatch,
     ) -> None:
-        """`on_throttle` is called with the milliseconds for which the client should pause after a command."""
+        """Wraps the commands for one client.
+
+        `on_throttle` is called with the milliseconds for which the client should pause after a command.
+        """
         self._commands = commands
         self._client = client
         self._client_id = client_id[:NAME_LENGTH_MAX]  # it goes into the controllers' journal
@@ -85,7 +88,10 @@ class ClientCommands:
         self._watch = watch
 
     async def submit(self, command: Command, timeout_ms: int) -> CommandResponse:
-        """See `AdminCommands.submit`. The controllers learn for whom the broker asks."""
+        """Submits what the client's rights allow; see `AdminCommands.submit`.
+
+        The controllers learn for whom the broker asks.
+        """
         self._sign(command)
         kind = command.WhichOneof("command") or ""
         if self._client.is_free and kind in _ABOUT_ACLS:
@@ -96,7 +102,7 @@ class ClientCommands:
         return self.refusal(command) or await self._submit(command, timeout_ms)
 
     def refusal(self, command: Command) -> CommandResponse | None:
-        """The response if the client lacks a right for this command, else None.
+        """Returns the response if the client lacks a right for this command, else None.
 
         A handler whose command can be far larger than its request first asks with an empty one.
         """
@@ -109,7 +115,9 @@ class ClientCommands:
 
     def _sign(self, command: Command) -> None:
         identity = self._client.identity
-        command.principal, command.client_host, command.client_id = identity.principal, identity.host, self._client_id
+        command.principal = identity.principal
+        command.client_host = identity.host
+        command.client_id = self._client_id
 
     def _sign_creation(self, command: Command) -> None:
         self._sign(command)
@@ -134,8 +142,10 @@ class ClientCommands:
         if len(entries) > ENTRIES_PER_COMMAND_MAX:
             message = f"at most {ENTRIES_PER_COMMAND_MAX} {items.entries} in one request"
             return CommandResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=message)
-        image, time_slice = self._commands.image(), TimeSlice()
-        asked, refusals = list(entries), []
+        image = self._commands.image()
+        time_slice = TimeSlice()
+        asked = list(entries)
+        refusals = []
         for entry in asked:
             refusals.append(self._entry_refusal(entry, items, image))
             await time_slice.pause()
@@ -156,7 +166,7 @@ class ClientCommands:
         return response
 
     def _entry_refusal(self, entry: Any, items: _Items, image: MetadataImage) -> Any | None:
-        """The outcome for an entry that the controllers are not asked about; None if they are."""
+        """Returns the outcome for an entry that the controllers are not asked about; None if they are."""
         client = self._client
         if isinstance(entry, command_pb2.AlterConfigsResource):
             return self._configs_refusal(entry, image)
@@ -176,7 +186,8 @@ class ClientCommands:
         for right in further_rights(entry, image):
             if not self._client.may(right.operation, right.resource_type, right.name):
                 outcome = _refused_configs(entry)
-                outcome.error_code, outcome.error_message = AUTHORIZATION_FAILED[right.resource_type], right.refusal
+                outcome.error_code = AUTHORIZATION_FAILED[right.resource_type]
+                outcome.error_message = right.refusal
                 return outcome
         return None
 

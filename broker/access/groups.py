@@ -64,7 +64,8 @@ class ClientGroups:
     # --- members ---------------------------------------------------------------------------------------------
 
     async def join(self, request: JoinRequest) -> JoinResult:
-        client, group_id = self._client, request.group_id
+        client = self._client
+        group_id = request.group_id
         if client.is_free:
             return await self._groups.join(request)
         error = client.group_error(Operation.READ, group_id)
@@ -88,7 +89,10 @@ class ClientGroups:
         return LeaveResult(error) if error else await self._groups.leave(request)
 
     async def consumer_group_heartbeat(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResult:
-        """The client must be allowed to see each topic that it names. An expression matches only what it may see."""
+        """Serves a heartbeat.
+
+        The client must be allowed to see each topic that it names. An expression matches only what it may see.
+        """
         if error := self._subscriber_error(request.group_id, request.subscribed_topic_names):
             return ConsumerGroupHeartbeatResult(error, error.message)
         if not self._client.is_free:
@@ -96,7 +100,10 @@ class ClientGroups:
         return await self._groups.consumer_group_heartbeat(request)
 
     async def share_heartbeat(self, request: ShareHeartbeatRequest) -> ShareHeartbeatResult:
-        """The client must be allowed to see each topic that it names. The leaders check whether it may read them."""
+        """Serves a heartbeat.
+
+        The client must be allowed to see each topic that it names. The leaders check whether it may read them.
+        """
         if error := self._subscriber_error(request.group_id, request.subscribed_topic_names):
             return ShareHeartbeatResult(error, error.message)
         return await self._groups.share_heartbeat(request)
@@ -142,7 +149,10 @@ class ClientGroups:
         return _with_refused(offsets, allowed, result)
 
     async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
-        """A request for all committed offsets leaves out the topics that the client may not see."""
+        """Returns a group's offsets.
+
+        A request for all committed offsets leaves out the topics that the client may not see.
+        """
         error = self._client.group_error(Operation.DESCRIBE, request.group_id)
         if error:
             return OffsetFetchResult(error)
@@ -182,7 +192,10 @@ class ClientGroups:
     async def list_groups(
         self, states: Collection[str], types: Collection[str], served: set[int] | None = None
     ) -> tuple[ErrorCode, list[ListedGroup]]:
-        """A client with Describe on the cluster sees all groups. Others see those that they may describe."""
+        """Lists the groups that the client may see.
+
+        A client with Describe on the cluster sees all groups. Others see those that they may describe.
+        """
         error, groups = await self._groups.list_groups(states, types, served)
         client = self._client
         if client.is_free or client.may(Operation.DESCRIBE, ResourceType.CLUSTER, audited=False):
@@ -197,37 +210,49 @@ class ClientGroups:
         refused = {group_id: error for group_id in group_ids if (error := self._described_error(group_id))}
         if not refused:
             return await self._groups.describe_groups(group_ids)
-        described = iter(await self._groups.describe_groups([each for each in group_ids if each not in refused]))
-        return [DescribedGroup(each, refused[each]) if each in refused else next(described) for each in group_ids]
+        described = iter(
+            await self._groups.describe_groups([group_id for group_id in group_ids if group_id not in refused])
+        )
+        return [
+            DescribedGroup(group_id, refused[group_id]) if group_id in refused else next(described)
+            for group_id in group_ids
+        ]
 
     async def consumer_group_describe(self, group_ids: Sequence[str]) -> list[DescribedConsumerGroup]:
-        """A group is shown only to those who may see all topics that are assigned in it."""
+        """Describes consumer groups. A group is shown only to those who may see all topics that are assigned in it."""
         if self._client.is_free:
             return await self._groups.consumer_group_describe(group_ids)
         refused = {group_id: error for group_id in group_ids if (error := self._described_error(group_id))}
         described = iter(
-            await self._groups.consumer_group_describe([each for each in group_ids if each not in refused])
+            await self._groups.consumer_group_describe([group_id for group_id in group_ids if group_id not in refused])
         )
         return [
-            DescribedConsumerGroup(each, refused[each], refused[each].message)
-            if each in refused
+            DescribedConsumerGroup(group_id, refused[group_id], refused[group_id].message)
+            if group_id in refused
             else self._without_hidden_topics(next(described))
-            for each in group_ids
+            for group_id in group_ids
         ]
 
     async def share_group_describe(self, group_ids: Sequence[str]) -> list[DescribedShareGroup]:
-        """A group is shown only to those who may see all topics to which its members subscribe."""
+        """Describes share groups.
+
+        A group is shown only to those who may see all topics to which its members subscribe.
+        """
         if self._client.is_free:
             return await self._groups.share_group_describe(group_ids)
         refused = {group_id: error for group_id in group_ids if (error := self._described_error(group_id))}
-        allowed = await self._groups.share_group_describe([each for each in group_ids if each not in refused])
+        allowed = await self._groups.share_group_describe(
+            [group_id for group_id in group_ids if group_id not in refused]
+        )
         for group in allowed:
             if not self._sees_all({name for member in group.members for name in member.subscribed_topic_names}):
                 refused[group.group_id] = _TOPIC
         described = {group.group_id: group for group in allowed}
         return [
-            DescribedShareGroup(each, refused[each], refused[each].message) if each in refused else described[each]
-            for each in group_ids
+            DescribedShareGroup(group_id, refused[group_id], refused[group_id].message)
+            if group_id in refused
+            else described[group_id]
+            for group_id in group_ids
         ]
 
     def _described_error(self, group_id: str) -> ErrorCode:
@@ -238,8 +263,8 @@ class ClientGroups:
         assigned = {
             topic_id
             for member in group.members
-            for each in (member.assignment, member.target_assignment)
-            for topic_id in each
+            for assignment in (member.assignment, member.target_assignment)
+            for topic_id in assignment
         }
         names = {known[topic_id] for topic_id in assigned if topic_id in known}
         if self._sees_all(names):
@@ -247,9 +272,11 @@ class ClientGroups:
         return DescribedConsumerGroup(group.group_id, _TOPIC, _TOPIC.message)
 
     async def delete_groups(self, group_ids: Sequence[str]) -> list[ErrorCode]:
-        refused = {each: error for each in group_ids if (error := self._client.group_error(Operation.DELETE, each))}
-        errors = iter(await self._groups.delete_groups([each for each in group_ids if each not in refused]))
-        return [refused[each] if each in refused else next(errors) for each in group_ids]
+        refused = {
+            group_id: error for group_id in group_ids if (error := self._client.group_error(Operation.DELETE, group_id))
+        }
+        errors = iter(await self._groups.delete_groups([group_id for group_id in group_ids if group_id not in refused]))
+        return [refused[group_id] if group_id in refused else next(errors) for group_id in group_ids]
 
 
 def _with_refused(

@@ -20,14 +20,16 @@ class LongRequests:
         self.paused_until: dict[str, float] = {}  # by user
 
     def pause_after(self, user: str, seconds: float, now: float) -> float:
-        """For how many seconds a user must wait, after its request has blocked the event loop this long.
+        """Returns for how many seconds a user must wait, after its request has blocked the event loop this long.
 
         A request with thousands of partitions is served in one piece. If other users are connected, they then get as
         much time. The pauses of a user add up, so more connections get it no more time.
         """
-        if all(each.total == each.held_by(user) for each in self.places):
+        if all(budget.total == budget.held_by(user) for budget in self.places):
             return 0.0
         seconds = min(seconds, _LONG_REQUEST_SECONDS_MAX)
         until = max(self.paused_until.get(user, 0.0), now - seconds) + 2 * seconds
-        self.paused_until = {each: end for each, end in self.paused_until.items() if end > now} | {user: until}
+        self.paused_until = {paused_user: end for paused_user, end in self.paused_until.items() if end > now} | {
+            user: until
+        }
         return until - now

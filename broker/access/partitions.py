@@ -90,11 +90,13 @@ class ClientPartitions:
         self._transactional_ids: set[str] = set()
 
     def _are_checked(self) -> bool:
-        """False if everybody may do everything. Forgets what older rules allowed."""
+        """Returns False if everybody may do everything. Forgets what older rules allowed."""
         rules = self._client.authorizer.rules
         if rules is not self._rules:
             self._rules = rules
-            self._readable, self._writable, self._transactional_ids = set(), set(), set()
+            self._readable = set()
+            self._writable = set()
+            self._transactional_ids = set()
         return rules is not None
 
     # --- produce ---------------------------------------------------------------------------------------------
@@ -147,7 +149,7 @@ class ClientPartitions:
     def produce_error(
         self, topic: str, transaction: ProducerTransaction | None, is_tool: bool = False
     ) -> ProduceOutcome | None:
-        """The outcome for all batches of a topic that the client may not write to; None if it may.
+        """Returns the outcome for all batches of a topic that the client may not write to; None if it may.
 
         :param topic: "" if this broker does not know the topic's id yet. Nothing can be appended then, and the client
             must hear that, not that it lacks a right: it would give up.
@@ -182,31 +184,37 @@ class ClientPartitions:
         return None
 
     def takes(self, beginning: PartitionProduce, size_bytes: int, transaction: ProducerTransaction | None) -> bool:
-        """False if a batch of this size would be refused for the client's rights, its size, or another leader."""
+        """Returns False if such a batch would be refused for the client's rights, its size, or another leader."""
         topic = beginning.topic
         if self.produce_error(topic, transaction) is not None:
             return False
-        found = self._replicas.partitions.leading(
+        leader = self._replicas.partitions.leading(
             topic, beginning.topic_id, beginning.partition, beginning.current_leader_epoch
         )
-        if isinstance(found, ErrorCode):
+        if isinstance(leader, ErrorCode):
             return False
-        return size_bytes <= min(max(found[0].config.max_message_bytes, USUAL_BATCH_BYTES_MAX), RECORD_BATCH_BYTES_MAX)
+        return size_bytes <= min(max(leader[0].config.max_message_bytes, USUAL_BATCH_BYTES_MAX), RECORD_BATCH_BYTES_MAX)
 
     def holds(self, admitted: Sequence[PartitionProduce], transaction: ProducerTransaction | None = None) -> bool:
-        """See `Appender.holds`."""
+        """Passes the question on to `Appender.holds`."""
         return self._replicas.appender.holds(admitted, transaction)
 
     def wait_for_capacity(
         self, batches: Iterable[PartitionProduce], *, is_transactional: bool
     ) -> Awaitable[None] | None:
-        """What to await before `append`, or None. For a listener that does not limit the memory of its requests."""
+        """Returns what to await before `append`, or None.
+
+        For a listener that does not limit the memory of its requests.
+        """
         return self._replicas.appender.wait_for_capacity(batches, is_transactional=is_transactional)
 
     # --- fetch -----------------------------------------------------------------------------------------------
 
     def read(self, fetch: Fetch) -> list[FetchOutcome]:
-        """See `Reader.read`. The outcome is `NOT_READABLE` for partitions that the client may not read now."""
+        """Reads the partitions that the client may read; see `Reader.read`.
+
+        The outcome is `NOT_READABLE` for partitions that the client may not read now.
+        """
         refused: dict[int, FetchOutcome] = {}
         if self._are_checked():
             for place, partition in enumerate(fetch.partitions):
@@ -224,7 +232,10 @@ class ClientPartitions:
         )
 
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
-        """None if the outcomes of `read` can be sent at once. Otherwise a future that is done when to `read` again."""
+        """Returns None if the outcomes of `read` can be sent at once.
+
+        Otherwise a future that is done when to `read` again.
+        """
         return self._replicas.reader.wait_for_records(fetch, outcomes)
 
     def may_read(self, topic: str) -> bool:
@@ -247,7 +258,7 @@ class ClientPartitions:
         committed_only: bool = True,
         leader_only: bool = True,
     ) -> ListOffsetOutcome:
-        """See `ReplicaManager.list_offset`."""
+        """Looks up an offset if the client has the right; see `ReplicaManager.list_offset`."""
         if not self._client.may(Operation.DESCRIBE, ResourceType.TOPIC, topic_partition.topic):
             return ListOffsetOutcome(_TOPIC, _TOPIC.message)
         return await self._replicas.list_offset(
@@ -262,28 +273,28 @@ class ClientPartitions:
     async def epoch_end_offset(
         self, topic_partition: TopicPartition, leader_epoch: int, current_leader_epoch: LeaderEpoch | None
     ) -> EpochEndOffsetOutcome:
-        """See `ReplicaManager.epoch_end_offset`."""
+        """Looks up the end of a leader epoch if the client has the right; see `ReplicaManager.epoch_end_offset`."""
         if not self._client.may(Operation.DESCRIBE, ResourceType.TOPIC, topic_partition.topic):
             return EpochEndOffsetOutcome(_TOPIC)
         return await self._replicas.epoch_end_offset(topic_partition, leader_epoch, current_leader_epoch)
 
     def active_producers(self, topic_partition: TopicPartition) -> list[tuple[int, ProducerEntry]] | ErrorCode:
-        """See `ReplicaManager.active_producers`."""
+        """Lists a partition's producers if the client has the right; see `ReplicaManager.active_producers`."""
         if not self._client.may(Operation.READ, ResourceType.TOPIC, topic_partition.topic):
             return _TOPIC
         return self._replicas.active_producers(topic_partition)
 
     async def delete_records(self, deletions: Sequence[RecordDeletion], timeout_ms: int) -> list[RecordDeletionOutcome]:
-        """See `ReplicaManager.delete_records`."""
-        allowed = self._client.topics(Operation.DELETE, (each.topic_partition.topic for each in deletions))
-        rest = [each for each in deletions if each.topic_partition.topic in allowed]
-        for topic, number in dict.fromkeys(each.topic_partition for each in rest):
+        """Deletes records where the client has the right; see `ReplicaManager.delete_records`."""
+        allowed = self._client.topics(Operation.DELETE, (deletion.topic_partition.topic for deletion in deletions))
+        rest = [deletion for deletion in deletions if deletion.topic_partition.topic in allowed]
+        for topic, number in dict.fromkeys(deletion.topic_partition for deletion in rest):
             if self._replicas.partitions.get(topic, number) is not None:  # first, as the client need not wait
                 self._client.log_change("records_deletion_requested", topic=topic, partition=number)
         outcomes = iter(await self._replicas.delete_records(rest, timeout_ms) if rest else ())
         return [
-            next(outcomes) if each.topic_partition.topic in allowed else RecordDeletionOutcome(_TOPIC)
-            for each in deletions
+            next(outcomes) if deletion.topic_partition.topic in allowed else RecordDeletionOutcome(_TOPIC)
+            for deletion in deletions
         ]
 
 
@@ -307,12 +318,15 @@ def _internal_batch_error(records: Buffer) -> ProduceOutcome | None:
 
 
 def limit_wait(wait_ms: int) -> int:
-    """How long the broker waits if a client asks for this time."""
+    """Returns how long the broker waits if a client asks for this time."""
     return max(0, min(wait_ms, WAIT_MS_MAX))
 
 
 def with_refused(outcomes: Sequence[_Outcome], refused: Mapping[int, _Outcome]) -> list[_Outcome]:
-    """The outcomes of a whole request. `refused` has those of the partitions that were left out, by their places."""
+    """Returns the outcomes of a whole request.
+
+    `refused` has those of the partitions that were left out, by their places.
+    """
     rest = iter(outcomes)
     return [refused[place] if place in refused else next(rest) for place in range(len(outcomes) + len(refused))]
 

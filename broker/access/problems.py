@@ -20,5 +20,6 @@ def hide_topics(report: ProblemReport, sees_topic: Callable[[str], bool] | None)
         return
     for problem in (*report.problems, *report.events):
         if problem.topic and not sees_topic(problem.topic):
-            problem.topic, problem.message = "", HIDDEN
+            problem.topic = ""
+            problem.message = HIDDEN
             problem.partition = problem.first_offset = problem.end_offset = NONE_ID

@@ -34,27 +34,32 @@ class ClientShareOffsets:
     async def describe(
         self, group_id: str, partitions: Sequence[tuple[str, int]] | None, *, with_progress: bool = True
     ) -> DescribedOffsets:
-        """A request for all partitions leaves out the topics that the client may not see."""
+        """Describes a share group's offsets.
+
+        A request for all partitions leaves out the topics that the client may not see.
+        """
         client = self._client
         if error := client.group_error(Operation.DESCRIBE, group_id):
             return DescribedOffsets(error, error.message)
         result = await self._groups.share_offsets.describe(group_id, partitions, with_progress=with_progress)
-        names = (each.topic for each in result.partitions)
+        names = (partition.topic for partition in result.partitions)
         allowed = client.topics(Operation.DESCRIBE, names, audited=partitions is not None)
         return result._replace(
             partitions=tuple(
-                each if each.topic in allowed else DescribedPartition(each.topic, each.partition, _TOPIC)
-                for each in result.partitions
-                if each.topic in allowed or partitions is not None
+                partition
+                if partition.topic in allowed
+                else DescribedPartition(partition.topic, partition.partition, _TOPIC)
+                for partition in result.partitions
+                if partition.topic in allowed or partitions is not None
             )
         )
 
     async def alter(self, group_id: str, resets: Sequence[PartitionReset]) -> ChangedOffsets:
         if error := self._client.group_error(Operation.READ, group_id):
             return ChangedOffsets(error, error.message)
-        allowed = self._client.topics(Operation.READ, (each.topic for each in resets))
-        result = await self._groups.share_offsets.alter(group_id, [each for each in resets if each.topic in allowed])
-        return _with_refused(result, [each.topic in allowed for each in resets])
+        allowed = self._client.topics(Operation.READ, (reset.topic for reset in resets))
+        result = await self._groups.share_offsets.alter(group_id, [reset for reset in resets if reset.topic in allowed])
+        return _with_refused(result, [reset.topic in allowed for reset in resets])
 
     async def delete(self, group_id: str, topics: Sequence[str]) -> ChangedOffsets:
         if error := self._client.group_error(Operation.DELETE, group_id):
@@ -67,5 +72,6 @@ class ClientShareOffsets:
 def _with_refused(result: ChangedOffsets, are_allowed: Sequence[bool]) -> ChangedOffsets:
     if result.error:
         return result
-    left, refused = iter(result.outcomes), Outcome(_TOPIC, _TOPIC.message)
+    left = iter(result.outcomes)
+    refused = Outcome(_TOPIC, _TOPIC.message)
     return result._replace(outcomes=tuple(next(left) if is_allowed else refused for is_allowed in are_allowed))

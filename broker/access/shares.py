@@ -44,46 +44,55 @@ class ClientShares:
         self._image = image
 
     def group_error(self, group_id: str) -> ErrorCode:
-        """GROUP_AUTHORIZATION_FAILED, or NONE if the client may be a member. Ask at each request."""
+        """Returns GROUP_AUTHORIZATION_FAILED, or NONE if the client may be a member. Ask at each request."""
         return ErrorCode.NONE if self._is_free else self._client.group_error(Operation.READ, group_id)
 
     def open(self, group_id: str, member_id: str) -> ShareMember | ErrorCode:
-        """See `SharePartitionManager.open`."""
+        """Opens a member's session; see `SharePartitionManager.open`."""
         return self.group_error(group_id) or self._share_manager.open(group_id, member_id, self._partitions.owner)
 
     def unreadable(self, partitions: Collection[TopicIdPartition]) -> set[TopicIdPartition]:
-        """Those of the partitions that the client may not read. A topic that this broker does not know has no name to
-        check, and no records."""
+        """Returns those of the partitions that the client may not read.
+
+        A topic that this broker does not know has no name to check, and no records.
+        """
         if self._is_free:
             return set()
-        names, may_read = self._image().topic_names, self._partitions.may_read
-        return {each for each in partitions if each.topic_id in names and not may_read(names[each.topic_id])}
+        names = self._image().topic_names
+        may_read = self._partitions.may_read
+        return {
+            partition
+            for partition in partitions
+            if partition.topic_id in names and not may_read(names[partition.topic_id])
+        }
 
     async def acquire(
         self, member: ShareMember, partitions: Collection[TopicIdPartition], limits: FetchLimits
     ) -> list[Acquisition]:
-        """See `ShareMember.acquire_from`."""
+        """Acquires records of the partitions that the client may read; see `ShareMember.acquire_from`."""
         if self._is_free:
             return await member.acquire_from(partitions, limits)
         refused = self.unreadable(partitions)
-        readable = [each for each in partitions if each not in refused] if refused else partitions
+        readable = [partition for partition in partitions if partition not in refused] if refused else partitions
         if refused and not readable:
             limits = limits._replace(max_wait_ms=min(limits.max_wait_ms, _REFUSED_WAIT_MS))
-        got = await member.acquire_from(readable, limits)
-        if got:
-            acquired = [each.partition for each in got]
+        acquisitions = await member.acquire_from(readable, limits)
+        if acquisitions:
+            acquired = [acquisition.partition for acquisition in acquisitions]
             revoked = set(acquired) if self.group_error(member.group_id) else self.unreadable(acquired)
-            member.give_back([each for each in got if each.partition in revoked])
-            got = [each for each in got if each.partition not in revoked]
+            member.give_back([acquisition for acquisition in acquisitions if acquisition.partition in revoked])
+            acquisitions = [acquisition for acquisition in acquisitions if acquisition.partition not in revoked]
             refused |= revoked
-        return got + [Acquisition(each, _TOPIC) for each in sorted(refused)]
+        return acquisitions + [Acquisition(partition, _TOPIC) for partition in sorted(refused)]
 
     async def acknowledge(
         self, member: ShareMember, acknowledgements: Mapping[TopicIdPartition, Sequence[Acknowledgement]]
     ) -> dict[TopicIdPartition, ErrorCode]:
-        """See `ShareMember.acknowledge`."""
+        """Acknowledges records of the partitions that the client may read; see `ShareMember.acknowledge`."""
         refused = self.unreadable(acknowledgements)
         if not refused:
             return await member.acknowledge(acknowledgements)
-        allowed = {partition: each for partition, each in acknowledgements.items() if partition not in refused}
+        allowed = {
+            partition: of_partition for partition, of_partition in acknowledgements.items() if partition not in refused
+        }
         return await member.acknowledge(allowed) | dict.fromkeys(sorted(refused), _TOPIC)

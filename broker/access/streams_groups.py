@@ -48,14 +48,19 @@ class ClientStreamsGroups:
         return _with_failures(result, failures) if failures else result
 
     async def describe(self, group_ids: Sequence[str]) -> list[DescribedStreamsGroup]:
-        """A group is shown only to those who may see all topics of its topology."""
-        refused = {one: refusal for one in group_ids if (refusal := self._refusal(Operation.DESCRIBE, one))}
-        allowed = [one for one in group_ids if one not in refused]
-        found = {group.group_id: group for group in await self._view.broker.groups.streams_group_describe(allowed)}
-        for group_id, group in found.items():
+        """Describes streams groups. A group is shown only to those who may see all topics of its topology."""
+        refused = {
+            group_id: refusal for group_id in group_ids if (refusal := self._refusal(Operation.DESCRIBE, group_id))
+        }
+        allowed = [group_id for group_id in group_ids if group_id not in refused]
+        described = {group.group_id: group for group in await self._view.broker.groups.streams_group_describe(allowed)}
+        for group_id, group in described.items():
             if group.topology is not None and not self._sees_all(group.topology.topic_names):
                 refused[group_id] = _TOPIC, _TOPIC.message
-        return [DescribedStreamsGroup(one, *refused[one]) if one in refused else found[one] for one in group_ids]
+        return [
+            DescribedStreamsGroup(group_id, *refused[group_id]) if group_id in refused else described[group_id]
+            for group_id in group_ids
+        ]
 
     def _refusal(self, operation: Operation, group_id: str) -> tuple[ErrorCode, str] | None:
         if error := self._client.group_error(operation, group_id):
@@ -88,7 +93,10 @@ class ClientStreamsGroups:
 
 
 def _with_failures(result: StreamsHeartbeatResult, failures: Sequence[str]) -> StreamsHeartbeatResult:
-    """The member logs the reasons. Each heartbeat is another attempt, so the next one need not come soon."""
+    """Adds the reasons why topics could not be created to the result, so that the member logs them.
+
+    Each heartbeat is another attempt, so the next one need not come soon.
+    """
     reasons = "; ".join(failure[:_FAILURE_LENGTH_MAX] for failure in failures[:_FAILURES_SHOWN])
     statuses = tuple(
         status._replace(detail=f"{status.detail} Creation failed: {reasons}")

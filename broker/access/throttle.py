@@ -32,11 +32,11 @@ class ClientThrottle:
         return self._quotas.pause_for_time(*self._who, seconds)
 
     def pause_for_produced(self, size_bytes: int) -> int:
-        """The same for a produce request that was served."""
+        """Counts a produce request that was served, and returns the client's pause in milliseconds."""
         return self._quotas.pause_for_produced(*self._who, size_bytes)
 
     def pause_for_fetched(self, size_bytes: int) -> int:
-        """The same for the response to a fetch."""
+        """Counts the response to a fetch, and returns the client's pause in milliseconds."""
         return self._quotas.pause_for_fetched(*self._who, size_bytes)
 
     async def before_produce(self, connection: Hashable, size_bytes: int) -> None:
@@ -52,20 +52,20 @@ class ClientThrottle:
         return self.limit_fetch(max_bytes)
 
     def limit_fetch(self, max_bytes: int) -> int:
-        """How much of `max_bytes` one response may have."""
+        """Returns how much of `max_bytes` one response may have."""
         allowed = self._quotas.fetch_bytes_max(*self._who)
         return max_bytes if allowed is None else min(max_bytes, allowed)
 
     def first_partition(self, count: int) -> int:
-        """See `ClientQuotas.first_partition`."""
+        """Chooses the partition with which a fetch begins; see `ClientQuotas.first_partition`."""
         return self._quotas.first_partition(*self._who, count)
 
     def take_turn(self, connection: Hashable) -> bool:
-        """Whether this connection may be sent records now. For more it must wait for its turn again."""
+        """Returns whether this connection may be sent records now. For more it must wait for its turn again."""
         return self._quotas.take_fetch_turn(*self._who, connection)
 
     def sendable(self, connection: Hashable, outcomes: Sequence[FetchOutcome]) -> Sequence[FetchOutcome]:
-        """The outcomes of a fetch, without their records unless it is this connection's turn.
+        """Returns the outcomes of a fetch, without their records unless it is this connection's turn.
 
         A pause holds back only the connection that has used up the quota, and its client may have others.
         """

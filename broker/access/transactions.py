@@ -49,7 +49,7 @@ class ClientTransactions:
         return self._client.transactional_id_error(operation, transactional_id)
 
     def idempotence_error(self) -> ErrorCode:
-        """Whether the client may write without a transaction but with a producer id: to any topic, or to none."""
+        """Checks that the client may write with a producer id but without a transaction: to any topic, or to none."""
         client = self._client
         if client.may(Operation.IDEMPOTENT_WRITE, ResourceType.CLUSTER, audited=False):
             return ErrorCode.NONE
@@ -67,7 +67,10 @@ class ClientTransactions:
         return ProducerResult(error) if error else await self._transactions.end(request)
 
     async def attend(self, session: ProducerSession) -> ErrorCode:
-        """See `TransactionCoordinator.attend`. The end of such a stream can abort the open transaction."""
+        """Serves a producer's stream if the client has the right; see `TransactionCoordinator.attend`.
+
+        The end of such a stream can abort the open transaction.
+        """
         error = self._error(Operation.WRITE, session.transactional_id)
         return error or await self._transactions.attend(session)
 
@@ -77,16 +80,16 @@ class ClientTransactions:
             self._transactions.record_heartbeat(session)
 
     async def add_partitions(self, request: AddPartitionsRequest) -> Sequence[ErrorCode]:
-        """All partitions or none: with one that the client may not write to, the others are not attempted."""
+        """Adds all partitions to the transaction, or none if the client may not write to one of them."""
         error = self._error(Operation.WRITE, request.transactional_id)
         if error:
             return [error] * len(request.partitions)
-        allowed = self._client.topics(Operation.WRITE, (each.topic for each in request.partitions))
-        if all(each.topic in allowed for each in request.partitions):
+        allowed = self._client.topics(Operation.WRITE, (partition.topic for partition in request.partitions))
+        if all(partition.topic in allowed for partition in request.partitions):
             return await self._transactions.add_partitions(request)
         return [
-            ErrorCode.OPERATION_NOT_ATTEMPTED if each.topic in allowed else ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            for each in request.partitions
+            ErrorCode.OPERATION_NOT_ATTEMPTED if partition.topic in allowed else ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            for partition in request.partitions
         ]
 
     async def add_group(
@@ -106,28 +109,36 @@ class ClientTransactions:
     # --- operators -------------------------------------------------------------------------------------------
 
     async def describe(self, transactional_ids: Sequence[str]) -> Sequence[TransactionDescription]:
-        """Partitions of topics that the client may not see are left out."""
+        """Describes transactions. Partitions of topics that the client may not see are left out."""
         client = self._client
         if client.is_free:
             return await self._transactions.describe(transactional_ids)
         refused = {
-            each: error
-            for each in transactional_ids
-            if (error := client.transactional_id_error(Operation.DESCRIBE, each))
+            transactional_id: error
+            for transactional_id in transactional_ids
+            if (error := client.transactional_id_error(Operation.DESCRIBE, transactional_id))
         }
-        found = iter(await self._transactions.describe([each for each in transactional_ids if each not in refused]))
+        descriptions = iter(
+            await self._transactions.describe(
+                [transactional_id for transactional_id in transactional_ids if transactional_id not in refused]
+            )
+        )
         return [
-            TransactionDescription(each, refused[each]) if each in refused else self._visible_part(next(found))
-            for each in transactional_ids
+            TransactionDescription(transactional_id, refused[transactional_id])
+            if transactional_id in refused
+            else self._visible_part(next(descriptions))
+            for transactional_id in transactional_ids
         ]
 
     def _visible_part(self, described: TransactionDescription) -> TransactionDescription:
-        names = (each.topic for each in described.partitions)
+        names = (partition.topic for partition in described.partitions)
         visible = self._client.topics(Operation.DESCRIBE, names, audited=False)
-        return replace(described, partitions=tuple(each for each in described.partitions if each.topic in visible))
+        return replace(
+            described, partitions=tuple(partition for partition in described.partitions if partition.topic in visible)
+        )
 
     async def list(self, wanted: TransactionFilter) -> TransactionList:
-        """Transactional ids that the client may not see are left out."""
+        """Lists transactions. Transactional ids that the client may not see are left out."""
         listed = await self._transactions.list(wanted)
         if self._client.is_free:
             return listed
@@ -135,15 +146,21 @@ class ClientTransactions:
         return replace(
             listed,
             transactions=tuple(
-                each
-                for each in listed.transactions
-                if self._client.may(Operation.DESCRIBE, kind, each.transactional_id, audited=False)
+                transaction
+                for transaction in listed.transactions
+                if self._client.may(Operation.DESCRIBE, kind, transaction.transactional_id, audited=False)
             ),
         )
 
     async def write_markers(self, transactions: Sequence[EndedTransaction]) -> Sequence[ErrorCode]:
-        """For operators who end hanging transactions: ALTER on the cluster, or CLUSTER_ACTION as in older Kafkas."""
-        may, cluster = self._client.may, ResourceType.CLUSTER
+        """Writes markers for an operator who ends hanging transactions.
+
+        It needs ALTER on the cluster, or CLUSTER_ACTION as in older Kafkas.
+        """
+        may = self._client.may
+        cluster = ResourceType.CLUSTER
         if may(Operation.ALTER, cluster, audited=False) or may(Operation.CLUSTER_ACTION, cluster):
             return await self._writer.write(transactions)
-        return [ErrorCode.CLUSTER_AUTHORIZATION_FAILED] * sum(len(each.partitions) for each in transactions)
+        return [ErrorCode.CLUSTER_AUTHORIZATION_FAILED] * sum(
+            len(transaction.partitions) for transaction in transactions
+        )

@@ -19,7 +19,7 @@ class Receiver(Protocol):
     """A connection with unread responses."""
 
     def idle_since(self) -> float:
-        """When its client last read something, by the event loop's clock."""
+        """Returns when its client last read something, by the event loop's clock."""
 
     def abort(self, reason: str) -> None: ...
 
@@ -29,11 +29,15 @@ class UnsentResponses(Budget[Receiver]):
 
     def __init__(self, limit: int = UNSENT_BYTES_MAX) -> None:
         super().__init__(
-            "responses", limit, factor=3, close=lambda each, why: each.abort(why), order=lambda each: each.idle_since()
+            "responses",
+            limit,
+            factor=3,
+            close=lambda connection, why: connection.abort(why),
+            order=lambda connection: connection.idle_since(),
         )
 
     def bytes_for_one(self, user: str) -> int:
-        """How many bytes of records the user's next response may carry.
+        """Returns how many bytes of records the user's next response may carry.
 
         This is a part of what is left, so that its clients that read are served well while about twenty others do not.
         It is 0 long before the share is used up, so that slow clients are not closed.
@@ -41,6 +45,9 @@ class UnsentResponses(Budget[Receiver]):
         return max(0, min(self.available(user), self.limit // 4 - self.held_by(user))) // _PARTS
 
     def shed_soon(self) -> None:
-        """Call this after a response was counted. The caller may be in the middle of writing."""
+        """Schedules `shed` if the limit is exceeded.
+
+        Call it after a response was counted. The caller may be in the middle of writing.
+        """
         if self.is_exceeded:
             asyncio.get_running_loop().call_soon(self.shed)

@@ -78,7 +78,7 @@ class ClientView:
     _partitions: ClientPartitions | None = field(init=False, default=None, repr=False, compare=False)
 
     def take_throttle_ms(self) -> int:
-        """The pause that the controllers asked for after the last command. Resets it to 0."""
+        """Returns the pause that the controllers asked for after the last command. Resets it to 0."""
         throttle_ms, self.throttle_ms = self.throttle_ms, 0
         return throttle_ms
 
@@ -96,11 +96,14 @@ class ClientView:
     def allows(
         self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME, *, audited: bool = True
     ) -> bool:
-        """See `Authorizer.allows`."""
+        """Returns True if the client may do this; see `Authorizer.allows`."""
         return self.broker.authorizer.allows(self.client, operation, resource_type, name, audited=audited)
 
     def entries_max(self) -> int:
-        """See the function `entries_max`. Ask only for requests with more entries than anybody may send."""
+        """Returns how many entries a request of this client may have.
+
+        Ask only for requests with more entries than anybody may send.
+        """
         return entries_max(self.rights, self.broker.image())
 
     @property
@@ -137,7 +140,9 @@ class ClientView:
 
 
 def entries_max(client: Client, image: MetadataImage) -> int:
-    """How many entries a request may have, by the rights of its client. Both listeners count them before any work.
+    """Returns how many entries a request may have, by the rights of its client.
+
+    Both listeners count them before any work.
 
     Each entry of a request is decoded, refused and answered on the event loop, while all other clients wait. So a
     client may send only about as many as it could have a use for: a fixed number, and more for each partition that it

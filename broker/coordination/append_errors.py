@@ -22,5 +22,5 @@ _ERRORS_FOR_CLIENTS: Final = {
 
 
 def error_of_append(error: ErrorCode) -> ErrorCode:
-    """The answer to a client after the log has refused an append with `error`, as Kafka translates it."""
+    """Returns the answer to a client after the log has refused an append with `error`, as Kafka translates it."""
     return _ERRORS_FOR_CLIENTS.get(error, error)

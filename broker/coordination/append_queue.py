@@ -41,7 +41,7 @@ class AppendQueue:
     """Lives on one event loop."""
 
     def __init__(self, log: StateLog, timeout_ms: int, guard: Callable[[Callable[[], None]], None]) -> None:
-        """`guard` runs the callbacks of the event loop, and must make a failure known."""
+        """Creates an empty queue. `guard` runs the callbacks of the event loop, and must make a failure known."""
         self._log = log
         self._timeout_ms = timeout_ms
         self._guard = guard
@@ -77,7 +77,7 @@ class AppendQueue:
             self._flushing = False
 
     def _take(self) -> list[Write]:
-        """The writes of the next batch."""
+        """Takes the writes of the next batch from the queue."""
         queue = self._queue
         limit = min(_BATCH_BYTES, self._log.max_batch_bytes)
         writes = [queue.popleft()]

@@ -44,14 +44,14 @@ class Producer:
 
 
 def batch_size_bytes(records: Sequence[StateRecord]) -> int:
-    """An upper bound of the size that a batch of these records has."""
+    """Returns an upper bound of the size that a batch of these records has."""
     return _BATCH_OVERHEAD + sum(
         _RECORD_OVERHEAD + len(record.key) + (0 if record.value is None else len(record.value)) for record in records
     )
 
 
 def encode_batch(records: Sequence[StateRecord], wall_ms: int, producer: Producer | None = None) -> bytes:
-    """One uncompressed record batch."""
+    """Returns one uncompressed record batch."""
     codec = _codec()
     builder = codec.new_builder(batch_size_bytes(records))
     for index, record in enumerate(records):
@@ -65,7 +65,7 @@ def encode_batch(records: Sequence[StateRecord], wall_ms: int, producer: Produce
 
 
 def batches_to_replay(data: Buffer, writing: set[int]) -> tuple[list[int], Offset]:
-    """The positions of the batches that a replay needs, and the offset behind the last batch.
+    """Returns the positions of the batches that a replay needs, and the offset behind the last batch.
 
     It needs no marker of a producer that has written nothing since the one before. Compaction keeps all markers for
     delete.retention.ms, so a log that is used in transactions consists of little else after some hours. `writing` has
@@ -74,7 +74,9 @@ def batches_to_replay(data: Buffer, writing: set[int]) -> tuple[list[int], Offse
     :raises CorruptRecordError: a batch has an impossible length.
     """
     positions: list[int] = []
-    position, next_offset, unpack = 0, 0, _SUMMARY.unpack_from
+    position = 0
+    next_offset = 0
+    unpack = _SUMMARY.unpack_from
     while len(data) - position >= HEADER_SIZE:
         base_offset, length, attributes, last_offset_delta, producer_id = unpack(data, position)
         if length < HEADER_SIZE - LENGTH_OVERHEAD:
@@ -93,7 +95,7 @@ def batches_to_replay(data: Buffer, writing: set[int]) -> tuple[list[int], Offse
 
 @cache
 def _codec() -> Any:
-    """The module. An import statement for each batch would take a quarter of the time that a long log needs."""
+    """Imports the codec. An import statement for each batch would take a quarter of the time that a long log needs."""
     from ...proto.records import codec
 
     return codec
@@ -102,7 +104,7 @@ def _codec() -> Any:
 def decode_batch(
     batch: bytes, header: RecordBatchHeader, from_offset: Offset
 ) -> Iterator[list[LogRecord] | TransactionMarker]:
-    """The records from this offset on, in pieces, or the marker that a control batch holds.
+    """Yields the records from this offset on, in pieces, or the marker that a control batch holds.
 
     A batch that cannot be decoded is logged. Its CRC was right when it was appended, so it was written like this, and
     what can be read of it counts.
@@ -115,7 +117,8 @@ def decode_batch(
     codec = _codec()
     make: Callable[..., LogRecord] = LogRecord
     if header.is_transactional:
-        producer_id, producer_epoch = ProducerId(header.producer_id), ProducerEpoch(header.producer_epoch)
+        producer_id = ProducerId(header.producer_id)
+        producer_epoch = ProducerEpoch(header.producer_epoch)
         make = partial(TransactionalRecord, producer_id=producer_id, producer_epoch=producer_epoch)
     records: list[LogRecord] = []
     epoch = header.partition_leader_epoch

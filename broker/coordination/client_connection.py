@@ -39,26 +39,33 @@ class LastConnection:
     __slots__ = ("_asked_again", "_attempts", "_connection_id", "_served_ms")
 
     def __init__(self, since_ms: int) -> None:
-        """`since_ms`: from when on this broker would know of a request. Another one may have served some before."""
+        """Begins to track requests.
+
+        `since_ms` is the time from which this broker would know of one. Another one may have served some before.
+        """
         self._connection_id: int | None = None
         self._served_ms = since_ms
         self._asked_again: int | None = None  # the last connection whose request must be repeated
         self._attempts: tuple[Attempt, ...] = ()  # the last one of each sender, newest first
 
     def holds_back(self, origin: ClientConnection | Attempt, now_ms: int) -> bool:
-        """True if the request may be late, and must be sent again. Otherwise it is served now."""
+        """Returns True if the request may be late, and must be sent again. Otherwise it is served now."""
         if isinstance(origin, Attempt):
             return self._was_overtaken(origin)
         connection_id, opened_ms = origin
         if connection_id not in (self._connection_id, self._asked_again) and opened_ms <= self._served_ms:
             self._asked_again = connection_id
             return True
-        self._connection_id, self._served_ms, self._asked_again = connection_id, now_ms, None
+        self._connection_id = connection_id
+        self._served_ms = now_ms
+        self._asked_again = None
         return False
 
     def _was_overtaken(self, attempt: Attempt) -> bool:
-        if any(each.sender_id == attempt.sender_id and each.number > attempt.number for each in self._attempts):
+        if any(
+            earlier.sender_id == attempt.sender_id and earlier.number > attempt.number for earlier in self._attempts
+        ):
             return True
-        others = (each for each in self._attempts if each.sender_id != attempt.sender_id)
+        others = (earlier for earlier in self._attempts if earlier.sender_id != attempt.sender_id)
         self._attempts = (attempt, *others)[:SENDERS_MAX]
         return False

@@ -51,8 +51,11 @@ class Coordinator(ABC, Generic[S]):
         on_fatal: Callable[[Exception], None],
         too_long: ErrorCode,
     ) -> None:
-        """`on_fatal` is called when an invariant broke: the process must end. `too_long` refuses a key that the format
-        of the records has no room for."""
+        """Creates a coordinator without shards.
+
+        `on_fatal` is called when an invariant broke: the process must end. `too_long` refuses a key that the format of
+        the records has no room for.
+        """
         self._broker_id = broker_id
         self._logs = logs
         self._on_fatal = on_fatal
@@ -69,10 +72,10 @@ class Coordinator(ABC, Generic[S]):
 
     @abstractmethod
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> S:
-        """A shard that is not loaded yet."""
+        """Returns a shard that is not loaded yet."""
 
     def _topics_changed(self, old: MetadataImage, new: MetadataImage) -> None:
-        """Topics were created, deleted or got more partitions."""
+        """Handles topics that were created, were deleted or got more partitions."""
 
     # --- life ---
 
@@ -168,17 +171,17 @@ class Coordinator(ABC, Generic[S]):
             task.add_done_callback(lambda _, shard=shard: self._loads.pop(shard, None))  # type: ignore[misc]
 
     def shards(self) -> list[S]:
-        """All shards of this broker, including those that are still being loaded."""
+        """Returns all shards of this broker, including those that are still being loaded."""
         return list(self._shards.values())
 
     def _active_shards(self) -> list[S]:
-        """Those that are loaded. The log of one may be suspended, and come back in the same epoch."""
+        """Returns the shards that are loaded. The log of one may be suspended, and come back in the same epoch."""
         return [shard for shard in self._shards.values() if shard.state is ShardState.ACTIVE]
 
     # --- who coordinates a key ---
 
     async def find(self, key: str) -> BrokerId | ErrorCode:
-        """The broker that coordinates the key.
+        """Returns the broker that coordinates the key.
 
         Creates the state topic if it is missing; COORDINATOR_NOT_AVAILABLE while the partition has no leader.
         """
@@ -191,12 +194,16 @@ class Coordinator(ABC, Generic[S]):
         return ErrorCode.COORDINATOR_NOT_AVAILABLE if leader is None else leader
 
     def coordinator_of(self, key: str) -> BrokerId | None:
-        """As `find`, but it creates nothing. None while the key has no coordinator."""
-        topic, number = self._topic.get(), self._topic.partition_of(key)
+        """Returns the broker that coordinates the key.
+
+        Unlike `find`, it creates nothing. None while the key has no coordinator.
+        """
+        topic = self._topic.get()
+        number = self._topic.partition_of(key)
         return None if topic is None or number is None else topic.partitions[number].leader
 
     def _shard(self, key: str) -> S | ErrorCode:
-        """The shard of the key if it serves, else the error to answer."""
+        """Returns the shard of the key if it serves, else the error to answer."""
         if self._down:  # an error that all clients know: older ones give up at others
             return ErrorCode.NOT_COORDINATOR
         if not fits(key):  # checked first: hashing takes time that grows with the length

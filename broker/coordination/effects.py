@@ -65,7 +65,7 @@ class StateMachine(Protocol):
     """What a shard needs of everything that it keeps by key. Times are the clock's monotonic time in ms."""
 
     def next_deadline_ms(self) -> int | None:
-        """When `tick` next has something to do. May be too early, never too late."""
+        """Returns when `tick` next has something to do. May be too early, never too late."""
 
     def tick(self, now_ms: int) -> Effects:
         """Carries out what time demands, such as the end of a session."""
@@ -77,4 +77,4 @@ class StateMachine(Protocol):
     def failed(self, token: Token, error: ErrorCode, now_ms: int) -> Effects: ...
 
     def forget_ticket(self, ticket: Ticket) -> None:
-        """The client that waited with this ticket is gone."""
+        """Forgets the ticket of a client that no longer waits."""

@@ -17,7 +17,7 @@ _CACHED_LENGTH_MAX: Final = 256
 
 
 def fits(text: str, bytes_max: int = KEY_BYTES_MAX) -> bool:
-    """True if the text takes no more than this many bytes in UTF-8."""
+    """Returns True if the text takes no more than this many bytes in UTF-8."""
     # Most texts are short, and need not be encoded: a character takes one to four bytes.
     if len(text) * 4 <= bytes_max or len(text) > bytes_max:
         return len(text) <= bytes_max
@@ -25,7 +25,7 @@ def fits(text: str, bytes_max: int = KEY_BYTES_MAX) -> bool:
 
 
 def java_hash(text: str) -> int:
-    """`String.hashCode` of Java: over UTF-16 code units, as a signed 32-bit number."""
+    """Returns `String.hashCode` of Java: over UTF-16 code units, as a signed 32-bit number."""
     data = text.encode("utf-16-be", "surrogatepass")
     code = 0
     for index in range(0, len(data), 2):
@@ -37,6 +37,6 @@ _cached_java_hash = lru_cache(_HASH_CACHE_SIZE)(java_hash)
 
 
 def partition_of(key: str, partition_count: int) -> int:
-    """As Kafka's `Utils.abs(key.hashCode()) % partitions`; its abs of the least integer is 0."""
+    """Returns Kafka's `Utils.abs(key.hashCode()) % partitions`, in which the abs of the least integer is 0."""
     code = (_cached_java_hash if len(key) <= _CACHED_LENGTH_MAX else java_hash)(key)
     return (0 if code == -(1 << 31) else abs(code)) % partition_count

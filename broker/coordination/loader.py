@@ -73,7 +73,7 @@ async def _load(shard: Shard[Any]) -> bool:
 
 
 async def _read(shard: Shard[Any], replay: Replay) -> int:
-    """How many records there were."""
+    """Replays the shard's log, and returns the number of records."""
     count = 0
     async with aclosing(shard.log.read(shard.context.read_bytes)) as pieces:
         async for piece in pieces:

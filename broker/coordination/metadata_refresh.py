@@ -30,7 +30,10 @@ class MetadataRefresh:
         self._timeouts = GrowingTimeouts()
 
     async def wait(self) -> bool:
-        """True once this broker has all metadata that were committed before the call. False: it cannot find out now."""
+        """Returns True once this broker has all metadata that were committed before the call.
+
+        False: it cannot find out now.
+        """
         self._waited += 1
         number = self._waited
         async with self._asking:
@@ -44,7 +47,7 @@ class MetadataRefresh:
             return self._is_current
 
     async def wait_briefly(self) -> None:
-        """Like `wait`, for work that must go on while there is no controller."""
+        """Waits like `wait`, but briefly, for work that must go on while there is no controller."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_SHORT_WAIT_MS / 1000):
                 await self.wait()

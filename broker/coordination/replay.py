@@ -50,4 +50,4 @@ class TransactionalReplay(Replay):
 
     @abstractmethod
     def end_transaction(self, marker: TransactionMarker) -> None:
-        """The transaction that this producer has open, if it has one, ends here."""
+        """Ends the producer's open transaction, if it has one."""

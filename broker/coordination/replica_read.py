@@ -23,8 +23,12 @@ _SLICE_MS: Final = 5
 async def read_replica(
     led_replica: Callable[[], Partition], clock: Clock, slice_bytes: int
 ) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
-    """See `StateLog.read`. `led_replica` raises NotCoordinatingError once the leadership is over."""
-    offset, writing = led_replica().log.log_start_offset, set[int]()
+    """Yields the contents of the replica's log; see `StateLog.read`.
+
+    `led_replica` raises NotCoordinatingError once the leadership is over.
+    """
+    offset = led_replica().log.log_start_offset
+    writing = set[int]()
     while True:
         replica = led_replica()
         # One slice for many batches: most of them hold only a record or two.

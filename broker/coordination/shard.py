@@ -78,32 +78,32 @@ class Shard(ABC, Generic[M]):
 
     @abstractmethod
     def new_replay(self) -> Replay:
-        """The loader begins to read the log."""
+        """Returns an empty replay, into which the loader reads the log."""
 
     @abstractmethod
     def take_over(self, replay: Any) -> Iterable[object]:
         """Fills the shard with what a replay of `new_replay` has found, in steps: every replica in sync has it now."""
 
     def activated(self) -> None:
-        """The shard has just become ACTIVE."""
+        """Runs when the shard has just become ACTIVE."""
 
     def decided(self, entry: Entry[M]) -> None:
-        """The effects of a decision have been carried out."""
+        """Runs when the effects of a decision have been carried out."""
 
     def replaced(self, entry: Entry[M], before: M) -> None:
-        """Another state machine has taken the place of `before` in the entry."""
+        """Runs when another state machine has taken the place of `before` in the entry."""
 
     # --- life ---
 
     def activate(self) -> None:
-        """The log is loaded, and the shard filled."""
+        """Begins to serve, once the log is loaded and the shard is filled."""
         self.state = ShardState.ACTIVE
         self.activated()
         for entry in tuple(self.entries.values()):
             self.schedule(entry)
 
     def close(self) -> None:
-        """The leadership is over, or the broker stops."""
+        """Stops serving, because the leadership is over or the broker stops."""
         if self.state is ShardState.CLOSED:
             return
         self.state = ShardState.CLOSED
@@ -116,7 +116,7 @@ class Shard(ABC, Generic[M]):
         return self.state is ShardState.CLOSED
 
     def check(self) -> ErrorCode:
-        """NONE if the shard may answer now. To be asked again after each await (rule 11)."""
+        """Returns NONE if the shard may answer now. To be asked again after each await (rule 11)."""
         if self.state is ShardState.LOADING:
             return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         if self.state is ShardState.CLOSED or not self.log.leads():
@@ -131,11 +131,11 @@ class Shard(ABC, Generic[M]):
         return entry
 
     def holds(self, entry: Entry[M]) -> bool:
-        """False once the entry was removed, even if its key has come back."""
+        """Returns False once the entry was removed, even if its key has come back."""
         return self.entries.get(entry.key) is entry
 
     def remove(self, entry: Entry[M]) -> None:
-        """The key is gone from the log too, or the shard is closed."""
+        """Removes an entry, because its key is gone from the log too or the shard is closed."""
         if self.holds(entry):
             del self.entries[entry.key]
             self.context.timer.discard(entry)
@@ -145,7 +145,7 @@ class Shard(ABC, Generic[M]):
     async def ask(
         self, entry: Entry[M], machine: M, begin: Callable[[Ticket, int], Effects], refuse: Callable[[ErrorCode], A]
     ) -> A:
-        """Has `machine` take up a request, and waits for the answer.
+        """Passes a request to `machine`, and waits for the answer.
 
         `machine` is that of the entry, or one that takes its place with its first append.
         """
@@ -197,14 +197,16 @@ class Shard(ABC, Generic[M]):
         self.queue.now(Write(effect.records, appended, done))
 
     async def committed_through(self, end_offset: int) -> ErrorCode:
-        """The read barrier: NONE once every replica in sync has all that is in the log before `end_offset`."""
+        """Returns NONE once every replica in sync has the log before `end_offset`. This is the read barrier."""
         if self.log.high_watermark() >= end_offset:
             return self.check()
         return await self.outcome_of(self.log.committed(Offset(end_offset), self.context.append_timeout_ms))
 
     async def outcome_of(self, work: Awaitable[ErrorCode]) -> ErrorCode:
-        """What a call of the log has come to; NOT_COORDINATOR as soon as the leadership is over. NONE means that the
-        shard may go on at once."""
+        """Returns the outcome of a call of the log, or NOT_COORDINATOR as soon as the leadership is over.
+
+        NONE means that the shard may go on at once.
+        """
         ticket, future = self.waiters.begin(lambda error: error)
         waiting = asyncio.ensure_future(work)
 
@@ -235,7 +237,7 @@ class Shard(ABC, Generic[M]):
         timer.add(entry, max(deadline_ms - self.clock.monotonic_ms(), 0))
 
     def tick(self, entry: Entry[M]) -> None:
-        """A deadline of the entry has come."""
+        """Handles a deadline of the entry that has come."""
         entry.deadline_ms = None
         if self.state is ShardState.ACTIVE:
             self.carry_out(entry, entry.machine, entry.machine.tick(self.clock.monotonic_ms()))

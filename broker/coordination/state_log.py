@@ -49,13 +49,16 @@ class StateLog(Protocol):
         """The largest batch that is taken, in the measure of `batch_size_bytes`; 0 if the partition is not here."""
 
     def leads(self) -> bool:
-        """True while this broker serves the partition under this leader epoch."""
+        """Returns True while this broker serves the partition under this leader epoch."""
 
     def high_watermark(self) -> Offset:
-        """The end of what every replica in sync has; 0 if this broker no longer leads."""
+        """Returns the end of what every replica in sync has; 0 if this broker no longer leads."""
 
     def log_end_offset(self) -> Offset:
-        """:raises NotCoordinatingError: the leadership is over."""
+        """Returns the end of the leader's log.
+
+        :raises NotCoordinatingError: the leadership is over.
+        """
 
     def append(
         self, records: Sequence[StateRecord], timeout_ms: int, producer: Producer | None = None
@@ -88,14 +91,15 @@ class StateLog(Protocol):
         """Waits for the high watermark to reach `end_offset`: NONE, REQUEST_TIMED_OUT, or why it cannot."""
 
     async def flush(self) -> ErrorCode:
-        """NONE once the log is on this broker's disk."""
+        """Returns NONE once the log is on this broker's disk."""
 
     async def still_leads(self) -> bool:
-        """True if no other broker, nor another epoch of this one, had begun to lead when this was called."""
+        """Returns True if no other broker, nor another epoch of this one, had begun to lead when this was called."""
 
     def read(self, slice_bytes: int) -> AsyncGenerator[list[LogRecord] | TransactionMarker, None]:
-        """All that is in the log up to its end, in pieces, letting other tasks run in between. It reads at least one
-        batch at a time, and about `slice_bytes`. Markers that end nothing may be left out.
+        """Yields the log up to its end, in pieces, and lets other tasks run in between.
+
+        It reads at least one batch at a time, and about `slice_bytes`. Markers that end nothing may be left out.
 
         :raises NotCoordinatingError: the leadership is over.
         :raises KafkaStorageError: the log cannot be read.
@@ -106,7 +110,7 @@ class StateLogs(Protocol):
     """Where a coordinator gets its logs."""
 
     def open(self, topic_partition: TopicPartition, topic_id: TopicId, leader_epoch: LeaderEpoch) -> StateLog:
-        """The partition as this broker leads it in that epoch."""
+        """Returns the partition as this broker leads it in that epoch."""
 
     def close(self) -> None:
         """Tells everybody who waits for replicas that the time is up."""

@@ -55,11 +55,11 @@ class StateTopic:
         self._creating: asyncio.Task[ErrorCode] | None = None
 
     def get(self) -> TopicImage | None:
-        """The topic, if there is one."""
+        """Returns the topic, if there is one."""
         return self._image().topics.get(self.name)
 
     def partition_of(self, key: str) -> int | None:
-        """The partition that a key belongs to; None while there is no topic."""
+        """Returns the partition that a key belongs to; None while there is no topic."""
         topic = self.get()
         return None if topic is None else partition_of(key, len(topic.partitions))
 

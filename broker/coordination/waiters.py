@@ -24,7 +24,7 @@ class Waiters:
         return len(self._waiting)
 
     def begin(self, refuse: Refuse) -> tuple[Ticket, asyncio.Future[Any]]:
-        """A ticket and the future of its answer. `end` must be called for each ticket."""
+        """Returns a ticket and the future of its answer. `end` must be called for each ticket."""
         self._next += 1
         ticket = Ticket(self._next)
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
@@ -38,7 +38,7 @@ class Waiters:
             waiting[0].set_result(result)
 
     def end(self, ticket: Ticket) -> None:
-        """The request with this ticket no longer waits."""
+        """Forgets the ticket of a request that no longer waits."""
         self._waiting.pop(ticket, None)
 
     def refuse_all(self, error: ErrorCode) -> None:

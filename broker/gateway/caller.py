@@ -21,7 +21,10 @@ class Caller:
     check_login: Callable[[], None]  # raises LoginError once it has ended
 
     def check_readable(self, topic: str) -> None:
-        """:raises KafkaError: the name is not valid, or the client may not read the topic now."""
+        """Checks that the client may read the topic.
+
+        :raises KafkaError: the name is not valid, or the client may not read the topic now.
+        """
         check_topic_name(topic)
         if not self.view.partitions.may_read(topic):
             raise TopicAuthorizationFailedError(f"{self.view.client.principal} needs Read on the topic {topic}")
@@ -43,6 +46,9 @@ class Caller:
 
 
 def check_topic_name(topic: str) -> None:
-    """:raises InvalidTopicError: no topic can have this name."""
+    """Checks the name of a topic.
+
+    :raises InvalidTopicError: no topic can have this name.
+    """
     if (problem := topic_name_error(topic)) is not None:
         raise InvalidTopicError(problem)

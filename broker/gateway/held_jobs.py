@@ -68,7 +68,7 @@ class HeldJobs:
         self._held[job.id] = _Held(source, record)
 
     def taken_from(self, source: JobSource) -> list[ForwardedAcknowledgement]:
-        return [ForwardedAcknowledgement(**it.record._asdict()) for it in self._held.values() if it.source is source]
+        return [ForwardedAcknowledgement(**job.record._asdict()) for job in self._held.values() if job.source is source]
 
     def _forget(self, job_id: int) -> None:
         if (held := self._held.pop(job_id, None)) is not None:
@@ -87,42 +87,52 @@ class HeldJobs:
         """Applies the acknowledgements. Each gets one result in the outbox."""
         self._outbox.expect_results(len(acknowledgements))
         by_source = defaultdict(list)
-        for each in acknowledgements:
-            held = self._held.get(each.job_id)
-            if each.outcome not in _OUTCOMES:
-                self._report(each, ErrorCode.INVALID_REQUEST, "the acknowledgement has no outcome, such as ACCEPT")
-            elif not 0 <= each.delay_ms <= (DELAY_MS_MAX if each.outcome == records_pb2.RELEASE else 0):
-                self._report(each, ErrorCode.INVALID_REQUEST, "only RELEASE takes delay_ms, from 0 to 366 days")
+        for acknowledgement in acknowledgements:
+            held = self._held.get(acknowledgement.job_id)
+            if acknowledgement.outcome not in _OUTCOMES:
+                self._report(
+                    acknowledgement, ErrorCode.INVALID_REQUEST, "the acknowledgement has no outcome, such as ACCEPT"
+                )
+            elif (
+                not 0
+                <= acknowledgement.delay_ms
+                <= (DELAY_MS_MAX if acknowledgement.outcome == records_pb2.RELEASE else 0)
+            ):
+                self._report(
+                    acknowledgement, ErrorCode.INVALID_REQUEST, "only RELEASE takes delay_ms, from 0 to 366 days"
+                )
             elif held is None:
-                self._report(each, ErrorCode.INVALID_RECORD_STATE, _NOT_HELD)
+                self._report(acknowledgement, ErrorCode.INVALID_RECORD_STATE, _NOT_HELD)
             else:
-                by_source[held.source].append((each, held.record))
+                by_source[held.source].append((acknowledgement, held.record))
         for source, entries in by_source.items():
             self._spawn(self._send(source, entries))
 
     async def _send(self, source: JobSource, entries: Sequence[tuple[Acknowledgement, _Place]]) -> None:
         request = ForwardedRequest()
-        for each, (topic, partition, offset) in entries:
+        for acknowledgement, (topic, partition, offset) in entries:
             request.acknowledge.acknowledgements.add(
                 topic=topic,
                 partition=partition,
                 offset=offset,
-                outcome=each.outcome,
-                reason=each.reason[:REASON_LENGTH_MAX],
-                delay_ms=each.delay_ms,
+                outcome=acknowledgement.outcome,
+                reason=acknowledgement.reason[:REASON_LENGTH_MAX],
+                delay_ms=acknowledgement.delay_ms,
             )
         try:
             with self._timed():
                 errors = [ErrorCode.of(code) for code in await source.acknowledge(request)]
         except KafkaError as failure:
             errors = [failure.error_code] * len(entries)
-        for (each, place), error in zip(entries, errors, strict=True):
-            if each.outcome != records_pb2.RENEW or error in _LOCKS_ARE_GONE:
-                self._forget(each.job_id)  # not earlier, because a new session must keep its lock
+        for (acknowledgement, place), error in zip(entries, errors, strict=True):
+            if acknowledgement.outcome != records_pb2.RENEW or error in _LOCKS_ARE_GONE:
+                self._forget(acknowledgement.job_id)  # not earlier, because a new session must keep its lock
             if error in _LOCKS_ARE_GONE:
-                self._report(each, ErrorCode.INVALID_RECORD_STATE, "the job's lock has ended with its leader")
+                self._report(
+                    acknowledgement, ErrorCode.INVALID_RECORD_STATE, "the job's lock has ended with its leader"
+                )
             else:
-                self._report(each, error, _message_of(error, place.topic))
+                self._report(acknowledgement, error, _message_of(error, place.topic))
 
     def _report(self, asked: Acknowledgement, error: ErrorCode, message: str) -> None:
         self._outbox.add_result(

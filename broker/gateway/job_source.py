@@ -150,7 +150,8 @@ class JobSource:
         async with self._opening:
             if not self._partitions:
                 raise ShareSessionNotFoundError
-            link, session = self._links.to(self._leader), self._session
+            link = self._links.to(self._leader)
+            session = self._session
             if session is None or session.link is not link:
                 session = self._session = Session(link, uuid.uuid4().hex)
                 request = self._open_request(session)
@@ -180,7 +181,8 @@ class JobSource:
         self._taker.deliver(self, jobs)
 
     async def _take_in_turn(self, session: Session, max_bytes: int) -> None:
-        turns, has_turn = self._taker.turns, True
+        turns = self._taker.turns
+        has_turn = True
 
         def end_turn() -> None:
             nonlocal has_turn
@@ -213,7 +215,8 @@ class JobSource:
             number=self._takes,
         )
         response = await ask(session.link, ForwardedRequest(take=take), max_wait_ms + _RESPONSE_MS)
-        self._open_take, self._large_bytes = 0, response.too_large_bytes
+        self._open_take = 0
+        self._large_bytes = response.too_large_bytes
         self._has_backlog = len(response.jobs) >= count
         self._report(response)
         return response.jobs
@@ -222,8 +225,10 @@ class JobSource:
         for warning in response.warnings:
             self._taker.outbox.add_warning(warning)
         if response.failures or self._problems:
-            errors = [(each, ErrorCode.of(each.error_code)) for each in response.failures]
-            self._note_problems([f"{it.topic}-{it.partition} gives no jobs: {error.message}" for it, error in errors])
+            errors = [(failure, ErrorCode.of(failure.error_code)) for failure in response.failures]
+            self._note_problems(
+                [f"{failure.topic}-{failure.partition} gives no jobs: {error.message}" for failure, error in errors]
+            )
 
     def _note_problems(self, problems: Sequence[str]) -> None:
         """Warns the client once about each lasting problem. Most are brief, while a leader or coordinator moves."""

@@ -56,7 +56,10 @@ class JobStream:
     def __init__(
         self, forwarder: Forwarder, groups: GroupCoordinator, caller: Caller, subscription: Subscription, timed: Timed
     ) -> None:
-        """:raises KafkaError: the subscription is not valid, or the client lacks a right."""
+        """Checks the subscription, and prepares the stream.
+
+        :raises KafkaError: the subscription is not valid, or the client lacks a right.
+        """
         self._forwarder = forwarder
         self._topics = _topics_of(subscription)
         self._known: list[TopicImage | None] | None = None  # what the sources were made for; None before the join
@@ -87,7 +90,9 @@ class JobStream:
     async def serve(
         self, first: TakeJobsRequest, requests: AsyncIterator[TakeJobsRequest]
     ) -> AsyncGenerator[TakeJobsResponse, None]:
-        """The responses. Acknowledgements that were read get their results before an error ends the stream.
+        """Serves the stream, and yields its responses.
+
+        Acknowledgements that were read get their results before an error ends the stream.
 
         :raises KafkaError: the group refuses the member, a request is not valid, or the client has lost a right.
         """
@@ -117,7 +122,11 @@ class JobStream:
 
     def _resume(self, held: Iterable[Job]) -> None:
         led = _by_leader(filter(None, self._known or ()))
-        sources = {(it.topic, it.partition): self._sources[leader][0] for leader in led for it in led[leader]}
+        sources = {
+            (partition.topic, partition.partition): self._sources[leader][0]
+            for leader in led
+            for partition in led[leader]
+        }
         for job in held:
             if (source := sources.get((job.record.topic, job.record.partition))) is not None:
                 self._held.add(source, job)
@@ -129,7 +138,8 @@ class JobStream:
         """Takes no more jobs, and ends the stream after the results that are owed."""
         if self._is_ending:
             return
-        self._is_ending, self._failure = True, failure
+        self._is_ending = True
+        self._failure = failure
         for _, task in self._sources.values():
             task.cancel()
         self._held.take_back(self.outbox.close())
@@ -157,7 +167,7 @@ class JobStream:
             source.close(is_interrupted=self._is_interrupted())
 
     def _is_interrupted(self) -> bool:
-        """True if this broker has ended the stream or its connection, and not for a mistake in a request."""
+        """Returns True if this broker has ended the stream or its connection, and not for a mistake in a request."""
         try:
             self.caller.check_login()
         except LoginError:
@@ -220,7 +230,10 @@ class JobStream:
             source.give_back(jobs[count:])
 
     def _check_rights(self) -> None:
-        """At each request and each delivery (rule 29). It is cheap unless the ACLs have changed."""
+        """Checks the client's rights, at each request and each delivery (rule 29).
+
+        It is cheap unless the ACLs have changed.
+        """
         view = self.caller.view
         rules = view.broker.authorizer.rules
         if rules is self._allowed_by:
@@ -254,10 +267,12 @@ class JobStream:
 def _by_leader(topics: Iterable[TopicImage]) -> dict[BrokerId, list[ForwardedPartition]]:
     led = defaultdict(list)
     for topic in topics:
-        for each in topic.partitions:
-            if each.leader is not None:
-                name = ForwardedPartition(topic=topic.name, topic_id=topic.topic_id.bytes, partition=each.partition)
-                led[each.leader].append(name)
+        for partition in topic.partitions:
+            if partition.leader is not None:
+                name = ForwardedPartition(
+                    topic=topic.name, topic_id=topic.topic_id.bytes, partition=partition.partition
+                )
+                led[partition.leader].append(name)
     return led
 
 
@@ -266,7 +281,7 @@ def _topics_of(subscription: Subscription) -> list[str]:
         raise InvalidRequestError(f"the first request needs a subscription with a group and 1 to {TOPICS_MAX} topics")
     if not 0 < len(subscription.group.encode()) <= STRING_BYTES_MAX:
         raise InvalidGroupIdError(f"the subscription needs a group with a name of 1 to {STRING_BYTES_MAX} bytes")
-    is_valid = len(subscription.held) <= HELD_MAX and all(0 < it.id < 2**62 for it in subscription.held)
+    is_valid = len(subscription.held) <= HELD_MAX and all(0 < job.id < 2**62 for job in subscription.held)
     if not is_valid or bool(subscription.resume_key) != (subscription.generation > 0):
         raise InvalidRequestError(f"to resume, give a resume_key, a generation from 1, and up to {HELD_MAX} held jobs")
     return sorted(set(subscription.topics))

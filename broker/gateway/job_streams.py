@@ -44,8 +44,11 @@ class JobStreams:
         when_done: Callable[[Callable[[Any], None]], None],
         timed: Timed,
     ) -> AsyncGenerator[TakeJobsResponse, None]:
-        """See `JobStream.serve`. `when_done` takes a function to call when the call has ended: gRPC does not close a
-        generator whose client has left during a write."""
+        """Serves one stream; see `JobStream.serve`.
+
+        `when_done` takes a function to call when the call has ended: gRPC does not close a generator whose client has
+        left during a write.
+        """
         from .job_stream import JobStream  # most brokers never need it
 
         first = await anext(requests, TakeJobsRequest())

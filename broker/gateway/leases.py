@@ -83,7 +83,8 @@ class _Lease:
     def __init__(self, member: ShareMember, forwarder: Forwarder, asked: ForwardedRequest.OpenSession) -> None:
         member.gateway = self
         self.member: Final = member
-        self._broker_id, self._generation = BrokerId(asked.broker_id), asked.generation
+        self._broker_id = BrokerId(asked.broker_id)
+        self._generation = asked.generation
         self._is_interrupted = False
         self._forwarder = forwarder
         self._topics: dict[TopicIdPartition, str] = {}
@@ -97,7 +98,10 @@ class _Lease:
         return not self._is_interrupted and broker is not None and broker.active
 
     def close(self) -> None:
-        """The cluster has interrupted the session. A client that can resume it has the time of one lock for that."""
+        """Marks the session as interrupted by the cluster, and schedules its end.
+
+        A client that can resume it has the time of one lock for that.
+        """
         self._is_interrupted = True
         asyncio.get_running_loop().call_later(self.member.lock_duration_ms / 1000 if self._generation else 0, self.end)
 
@@ -108,23 +112,28 @@ class _Lease:
     def successor(self, asked: ForwardedRequest.OpenSession) -> _Lease:
         if asked.generation < self._generation:  # from a broker that was paused, and that the client has left
             raise ShareSessionNotFoundError
-        lease, kept = _Lease(self.member, self._forwarder, asked), defaultdict(set)
+        lease = _Lease(self.member, self._forwarder, asked)
+        kept = defaultdict(set)
         lease._topics = self._topics
-        for each in asked.kept:
-            kept[each.topic, each.partition].add(each.offset)
+        for record in asked.kept:
+            kept[record.topic, record.partition].add(record.offset)
         self.member.keep_only({name: kept[key] for key, name in self._partitions.items()})
         return lease
 
     def set_partitions(self, partitions: Sequence[ForwardedPartition]) -> None:
         before = self._topics
-        self._topics = {TopicIdPartition(topic_id_of(each.topic_id), each.partition): each.topic for each in partitions}
+        self._topics = {
+            TopicIdPartition(topic_id_of(partition.topic_id), partition.partition): partition.topic
+            for partition in partitions
+        }
         self._partitions = {(topic, name.partition): name for name, topic in self._topics.items()}
         self.member.change_partitions(self._topics, [name for name in before if name not in self._topics])
 
     async def take(self, asked: ForwardedRequest.Take) -> ForwardedResponse:
         limits = FetchLimits(asked.max_records, True, asked.max_bytes, 1, asked.max_wait_ms)
         async with self._taking:
-            self._last_take, self._last_jobs = asked.number, []
+            self._last_take = asked.number
+            self._last_jobs = []
             acquisitions = await self.member.acquire(limits)
             jobs = _Jobs(asked, self.member.settings)
             try:
@@ -139,7 +148,10 @@ class _Lease:
         return jobs.response
 
     async def take_back(self, number: int) -> None:
-        """The jobs of this `take` have reached nobody, so their delivery does not count. It may still be running."""
+        """Gives back the jobs of a `take` that have reached nobody, so that their delivery does not count.
+
+        It may still be running.
+        """
         self.member.end_wait()
         async with self._taking:
             if number == self._last_take:
@@ -148,17 +160,20 @@ class _Lease:
     async def _decode_all(
         self, acquisitions: Sequence[Acquisition], jobs: _Jobs
     ) -> dict[TopicIdPartition, list[Acknowledgement]]:
-        unsent, sent = {}, []
-        for each in acquisitions:
-            topic = self._topics.get(each.partition)
+        unsent = {}
+        sent = []
+        for acquisition in acquisitions:
+            topic = self._topics.get(acquisition.partition)
             if topic is None:  # removed in the meantime, which has returned its records
                 continue
-            if each.error:
-                jobs.response.failures.add(topic=topic, partition=each.partition.partition, error_code=each.error)
+            if acquisition.error:
+                jobs.response.failures.add(
+                    topic=topic, partition=acquisition.partition.partition, error_code=acquisition.error
+                )
                 continue
-            if others := await self._decode(topic, each, jobs):
-                unsent[each.partition] = others
-            sent.append(each._replace(batches=b"", ranges=tuple(_without(each.ranges, others))))
+            if others := await self._decode(topic, acquisition, jobs):
+                unsent[acquisition.partition] = others
+            sent.append(acquisition._replace(batches=b"", ranges=tuple(_without(acquisition.ranges, others))))
         self._last_jobs = sent
         return unsent
 
@@ -174,30 +189,38 @@ class _Lease:
             batch = None
             if ranges and not header.is_control and not jobs.is_full:
                 batch = await self._forwarder.batches.get(topic, jobs.partition, acquisition.batches, position, header)
-            for each in ranges:
+            for acquired in ranges:
                 if batch is None:
                     kind = AcknowledgeType.GAP if header.is_control else AcknowledgeType.RETURN
-                    jobs.unsent.append(Acknowledgement(each.first_offset, each.last_offset, kind))
+                    jobs.unsent.append(Acknowledgement(acquired.first_offset, acquired.last_offset, kind))
                 else:
-                    await jobs.add(batch, each)
+                    await jobs.add(batch, acquired)
         return jobs.unsent
 
     async def acknowledge(self, asked: Sequence[ForwardedAcknowledgement]) -> list[ErrorCode]:
-        """One error code for each. A job whose lock has ended does not fail the others."""
-        names = [self._partitions.get((each.topic, each.partition)) for each in asked]
+        """Acknowledges jobs, and returns an error code for each.
+
+        A job whose lock has ended does not fail the others.
+        """
+        names = [self._partitions.get((record.topic, record.partition)) for record in asked]
         names = [
-            None if name and self.member.has_passed(name, it.offset) else name
-            for name, it in zip(names, asked, strict=True)
+            None if name and self.member.has_passed(name, record.offset) else name
+            for name, record in zip(names, asked, strict=True)
         ]
         singles = [
-            Acknowledgement(it.offset, it.offset, AcknowledgeType(it.outcome), it.reason, it.delay_ms) for it in asked
+            Acknowledgement(
+                record.offset, record.offset, AcknowledgeType(record.outcome), record.reason, record.delay_ms
+            )
+            for record in asked
         ]
         grouped = defaultdict(list)
-        for name, each in zip(names, singles, strict=True):
-            if name is not None and not each.delay_ms:  # a delay may fail alone, so it is sent alone
-                grouped[name].append(each)
-        found = await self.member.acknowledge(grouped)
-        errors = [found.get(name, ErrorCode.NONE) if name else ErrorCode.INVALID_RECORD_STATE for name in names]
+        for name, acknowledgement in zip(names, singles, strict=True):
+            if name is not None and not acknowledgement.delay_ms:  # a delay may fail alone, so it is sent alone
+                grouped[name].append(acknowledgement)
+        partition_errors = await self.member.acknowledge(grouped)
+        errors = [
+            partition_errors.get(name, ErrorCode.NONE) if name else ErrorCode.INVALID_RECORD_STATE for name in names
+        ]
         again = {
             place: self.member.acknowledge({name: [singles[place]]})
             for place, name in enumerate(names)
@@ -209,7 +232,7 @@ class _Lease:
 
 
 def _without(ranges: Sequence[AcquiredRange], holes: Sequence[Acknowledgement]) -> Iterator[AcquiredRange]:
-    """Both ascend, and each hole lies within one range."""
+    """Yields the ranges without the holes. Both ascend, and each hole lies within one range."""
     left = deque(holes)
     for first, last, count in ranges:
         offset = first
@@ -231,7 +254,8 @@ class _Jobs:
         self._lock_duration_ms = settings.share_record_lock_duration_ms
         self._count_limit = settings.share_delivery_count_limit
         self._time_slice = TimeSlice()
-        self._topic, self.partition = "", 0
+        self._topic = ""
+        self.partition = 0
         self.response: Final = ForwardedResponse()
         self.unsent: list[Acknowledgement] = []
 
@@ -240,7 +264,9 @@ class _Jobs:
         return bool(self.response.too_large_bytes or (self._bytes_left <= 0 and self.response.jobs))
 
     def begin(self, topic: str, partition: int) -> None:
-        self._topic, self.partition, self.unsent = topic, partition, []
+        self._topic = topic
+        self.partition = partition
+        self.unsent = []
 
     async def add(self, batch: IndexedBatch, acquired: AcquiredRange) -> None:
         next_offset, last_offset, delivery_count = acquired
@@ -265,7 +291,8 @@ class _Jobs:
     def _add_one(self, batch: IndexedBatch, place: int, delivery_count: int) -> None:
         job = self.response.jobs.add(delivery_count=delivery_count, lock_duration_ms=self._lock_duration_ms)
         job.is_last_attempt = delivery_count >= self._count_limit
-        job.record.topic, job.record.partition = self._topic, self.partition
+        job.record.topic = self._topic
+        job.record.partition = self.partition
         self._bytes_left -= batch.size_at(place) + len(self._topic) + RECORD_OVERHEAD_BYTES
         try:
             batch.decode(place, job.record)
@@ -274,7 +301,10 @@ class _Jobs:
             self._undecodable(batch.offset_at(place), batch.offset_at(place), str(error))
 
     def _undecodable(self, first_offset: int, last_offset: int, problem: str) -> None:
-        """It counts as a failed attempt: another client may be able to decode it, and the attempts have a limit."""
+        """Reports a batch that cannot be decoded.
+
+        It counts as a failed attempt: another client may be able to decode it, and the attempts have a limit.
+        """
         place = f"offsets {first_offset} to {last_offset} of {self._topic}-{self.partition}"
         self.response.warnings.append(f"{place} cannot be decoded, which counts as a failed attempt: {problem}")
         reason = f"it cannot be decoded: {problem}"

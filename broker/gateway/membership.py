@@ -83,7 +83,10 @@ class Membership:
         return True
 
     def topics_changed(self) -> None:
-        """New partitions get their start offsets with a heartbeat, and give no jobs before."""
+        """Sends the next heartbeat at once.
+
+        New partitions get their start offsets with a heartbeat, and give no jobs before.
+        """
         self._is_due.set()
 
     async def _heartbeat(self) -> None:
@@ -95,7 +98,8 @@ class Membership:
             self.close()  # so that the earlier coordinator forgets the member
             self._link = link
         response = await ask(link, self._request(self._epoch), _HEARTBEAT_MS)
-        self._epoch, self._interval_ms = response.member_epoch, response.heartbeat_interval_ms
+        self._epoch = response.member_epoch
+        self._interval_ms = response.heartbeat_interval_ms
 
     def _request(self, epoch: int) -> ForwardedRequest:
         view = self._taker.caller.view
@@ -117,7 +121,7 @@ class Membership:
             self._link = None
 
     def close(self) -> None:
-        """Like `leave`, without a wait."""
+        """Leaves the group like `leave`, but does not wait."""
         link, self._link = self._link, None
         if link is not None:
             link.tell(self._request(LEAVE_EPOCH))
@@ -131,7 +135,7 @@ class Heartbeats:
         self._links = links
 
     async def heartbeat(self, request: ForwardedRequest, held: Held) -> ForwardedResponse:
-        """A handler of `ForwardingService`."""
+        """Serves a heartbeat that came through `ForwardingService`."""
         asked = request.heartbeat
         if asked.member_epoch == LEAVE_EPOCH:
             held.pop(asked.member_id, None)

@@ -38,7 +38,8 @@ class Outbox:
 
     def stop(self) -> None:
         """Takes back all credit, and tells the client so after the jobs that wait here."""
-        self.credit, self._owes_stopped = 0, True
+        self.credit = 0
+        self._owes_stopped = True
         self._is_due.set()
         self._update()
 
@@ -73,16 +74,17 @@ class Outbox:
         self._is_due.set()
 
     def close(self) -> list[Job]:
-        """From now on, only the results that are owed are sent. Returns the jobs that were not."""
+        """Closes the outbox. From now on, only the results that are owed are sent. Returns the jobs that were not."""
         unsent = [job for job, _ in self._jobs]
         self._jobs.clear()
-        self._is_closed, self.credit = True, 0
+        self._is_closed = True
+        self.credit = 0
         self._is_due.set()
         self._update()
         return unsent
 
     async def next_response(self) -> TakeJobsResponse | None:
-        """None at the end of the stream."""
+        """Returns the next response, or None at the end of the stream."""
         while not (self._jobs or self._results or self._warnings or self._owes_stopped):
             if self._is_closed and not self._owed_results:
                 return None
@@ -100,7 +102,8 @@ class Outbox:
             sent_bytes += size_bytes
         self._job_bytes -= sent_bytes
         if self._owes_stopped and not self._jobs:
-            response.stopped, self._owes_stopped = True, False
+            response.stopped = True
+            self._owes_stopped = False
         self._update()
         return response
 

@@ -41,7 +41,10 @@ _NAMED_PARTITIONS_MAX: Final = 10
 
 
 def check_publish(caller: Caller, request: PublishRequest) -> None:
-    """:raises KafkaError: the request is not valid, or the client may not write to the topic now."""
+    """Checks a request to publish.
+
+    :raises KafkaError: the request is not valid, or the client may not write to the topic now.
+    """
     check_topic_name(request.topic)
     refusal = caller.view.partitions.produce_error(request.topic, None)
     if refusal is not None and refusal.error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
@@ -67,7 +70,7 @@ class Publication:
         self._response = PublishResponse()
 
     async def publish(self) -> PublishResponse:
-        """Records that were not written have an error.
+        """Writes the records. Those that were not written have an error.
 
         :raises KafkaError: no record was written.
         """
@@ -89,9 +92,14 @@ class Publication:
         return self._response
 
     async def _assign(self, topic: TopicImage) -> dict[int, list[int]]:
-        """The indexes of the records for each partition. Those without a key share one, and so keep their order."""
+        """Returns the indexes of the records for each partition.
+
+        Those without a key share one, and so keep their order.
+        """
         count = len(topic.partitions)
-        keyless = random.choice([each.partition for each in topic.partitions if each.leader is not None] or [0])
+        keyless = random.choice(
+            [partition.partition for partition in topic.partitions if partition.leader is not None] or [0]
+        )
         places = defaultdict(list)
         for place, record in enumerate(self._request.records):
             _check_record(place, record, topic)
@@ -110,8 +118,9 @@ class Publication:
             await self._append(topic, partition, places)
 
     async def _append(self, topic: TopicImage, partition: int, places: Sequence[int]) -> None:
-        """One batch after another, and none after one that has failed: that would change their order."""
-        size_bytes_max, name = _BATCH_BYTES, TopicIdPartition(topic.topic_id, partition)
+        """Appends one batch after another, and none after one that has failed, which would change their order."""
+        size_bytes_max = _BATCH_BYTES
+        name = TopicIdPartition(topic.topic_id, partition)
         while places and self._time.left_ms:
             batch, count = await self._build(places, size_bytes_max)
             try:
@@ -129,16 +138,17 @@ class Publication:
         self._fail(places, ErrorCode.OPERATION_NOT_ATTEMPTED, "the time was up before the record's turn")
 
     async def _build(self, places: Sequence[int], size_bytes_max: int) -> tuple[bytearray, int]:
-        """A batch with the first of these records, and how many it has."""
+        """Returns a batch with the first of these records, and how many it has."""
         from ...proto.records.codec import build_batch, new_builder  # slow, and most brokers never need it
 
-        builder, count = new_builder(size_bytes_max), 0
+        builder = new_builder(size_bytes_max)
+        count = 0
         for place in places:
             record = self._request.records[place]
             key = record.key if record.HasField("key") else None
             value = record.value if record.HasField("value") else None
             timestamp_ms = record.timestamp_ms if record.HasField("timestamp_ms") else self._now_ms
-            headers = [(each.key, each.value if each.HasField("value") else None) for each in record.headers]
+            headers = [(header.key, header.value if header.HasField("value") else None) for header in record.headers]
             if builder.append(count, timestamp_ms, key, value, headers) is None:
                 break
             count += 1
@@ -148,7 +158,8 @@ class Publication:
     def _fail(self, places: Sequence[int], error: ErrorCode, message: str) -> None:
         for place in places:
             result = self._response.records[place]
-            result.error_code, result.error_message = error, message
+            result.error_code = error
+            result.error_message = message
 
 
 def _check_record(place: int, record: NewRecord, topic: TopicImage) -> None:
@@ -164,16 +175,18 @@ def _check_record(place: int, record: NewRecord, topic: TopicImage) -> None:
 
 
 def failure_of(results: Sequence[Published]) -> KafkaError | None:
-    """One error for the whole request, which says what is known. None if all records were written."""
-    failed = [(place, each) for place, each in enumerate(results) if each.error_code]
+    """Returns one error for the whole request, which says what is known. None if all records were written."""
+    failed = [(place, published) for place, published in enumerate(results) if published.error_code]
     if not failed:
         return None
-    unknown = [(place, each) for place, each in failed if each.error_code == RequestTimedOutError.error_code]
+    unknown = [
+        (place, published) for place, published in failed if published.error_code == RequestTimedOutError.error_code
+    ]
     place, first = (unknown or failed)[0]
     cause = f"record {place}, for partition {first.partition}: {first.error_message}"
     if len(failed) == len(results):
         return error_for(first.error_code, cause if unknown else f"no record was written; {cause}")
-    partitions = [str(number) for number in sorted({each.partition for _, each in failed})]
+    partitions = [str(number) for number in sorted({published.partition for _, published in failed})]
     named = ", ".join(partitions[:_NAMED_PARTITIONS_MAX]) + (" ..." if partitions[_NAMED_PARTITIONS_MAX:] else "")
     written = f"{len(results) - len(failed)} of {len(results)} records were written"
     advice = "set allow_partial to get a result for each record"

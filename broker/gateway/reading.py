@@ -19,7 +19,7 @@ _LEADER_TIMEOUT_MS: Final = 30_000
 
 
 async def read(forwarder: Forwarder, caller: Caller, request: ReadRequest) -> ReadResponse:
-    """Waiting for records takes no memory.
+    """Reads records for a client. Waiting for records takes no memory.
 
     :raises KafkaError: see `Forwarder.read`; or the request is not valid, or the client may not read the topic.
     :raises LoginError: the client's login has ended during a wait.

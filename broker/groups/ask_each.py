@@ -26,11 +26,12 @@ async def ask_each(asked: Iterable[A], ask: Callable[[A], Awaitable[B]]) -> list
 def _slices(asked: Iterable[A]) -> Iterator[list[A]]:
     some: list[A] = []
     characters = 0
-    for one in asked:
-        some.append(one)
-        characters += len(str(one))
+    for question in asked:
+        some.append(question)
+        characters += len(str(question))
         if len(some) == _ASKED_AT_ONCE or characters >= _SLICE_CHARACTERS:
             yield some
-            some, characters = [], 0
+            some = []
+            characters = 0
     if some:
         yield some

@@ -12,7 +12,10 @@ Found = tuple[GroupEntry, ClassicProtocolGroup]
 
 
 def group_of_member(shard: GroupShard, group_id: str) -> Found | None:
-    """For SyncGroup and Heartbeat. None if the group is missing, or does not serve the classic protocol."""
+    """Finds the group for SyncGroup and Heartbeat.
+
+    None if the group is missing, or does not serve the classic protocol.
+    """
     entry = shard.entries.get(group_id)
     if entry is None or (group := entry.machine.classic_protocol) is None:
         return None
@@ -20,7 +23,10 @@ def group_of_member(shard: GroupShard, group_id: str) -> Found | None:
 
 
 def group_with_members(shard: GroupShard, group_id: str) -> tuple[GroupEntry, RemovesMembers] | None:
-    """For LeaveGroup. None if the group is missing, or of a kind whose members cannot be removed with it."""
+    """Finds the group for LeaveGroup.
+
+    None if the group is missing, or of a kind whose members cannot be removed with it.
+    """
     entry = shard.entries.get(group_id)
     if entry is None:
         return None
@@ -31,19 +37,22 @@ def group_with_members(shard: GroupShard, group_id: str) -> tuple[GroupEntry, Re
 
 
 def group_to_join(shard: GroupShard, request: JoinRequest) -> Found | ErrorCode:
-    """For JoinGroup: the group, which may have been created or have changed its type for this request."""
-    found = group_of_member(shard, request.group_id)
-    if not _has_room_for(shard, request, None if found is None else found[1]):
+    """Finds the group for JoinGroup. It may be created or change its type for this request."""
+    entry_and_group = group_of_member(shard, request.group_id)
+    if not _has_room_for(shard, request, None if entry_and_group is None else entry_and_group[1]):
         return ErrorCode.GROUP_MAX_SIZE_REACHED
-    if found is None:
+    if entry_and_group is None:
         return _new_group(shard, request)
-    entry, group = found
+    entry, group = entry_and_group
     replacement = group.replacement_for(request, shard.log.max_batch_bytes, shard.clock.monotonic_ms())
-    return found if replacement is None else _replace(shard, entry, replacement)
+    return entry_and_group if replacement is None else _replace(shard, entry, replacement)
 
 
 def _has_room_for(shard: GroupShard, request: JoinRequest, group: ClassicProtocolGroup | None) -> bool:
-    """A member may always join again if its metadata are no larger than before."""
+    """Returns True if there is room for the member's metadata.
+
+    A member may always join again if its metadata are no larger than before.
+    """
     before = 0 if group is None else group.metadata_bytes_of(request.member_id, request.group_instance_id)
     more = size_of(request.protocols) - before
     return more <= 0 or shard.context.metadata_bytes + more <= shard.context.config.member_metadata_bytes_max

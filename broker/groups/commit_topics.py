@@ -45,12 +45,16 @@ class CommitTopics:
         return await self._refresh.wait()
 
     def _is_behind(self, offsets: Sequence[OffsetToCommit]) -> bool:
-        """True if an offset has a leader epoch that is not known here. It may be wrong: some clients make epochs up."""
+        """Returns True if an offset has a leader epoch that is not known here.
+
+        It may be wrong: some clients make epochs up.
+        """
         topics = self._image().topics
         for offset in offsets:
             if offset.leader_epoch is None or (topic := topics.get(offset.topic)) is None:
                 continue
-            partitions, number = topic.partitions, offset.partition
+            partitions = topic.partitions
+            number = offset.partition
             if 0 <= number < len(partitions) and offset.leader_epoch > partitions[number].leader_epoch:
                 return True
         return False
@@ -65,7 +69,7 @@ class CommitTopics:
         return self._clock.monotonic_ms() - deleted_ms < _UNNOTICED_MS
 
     def settled(self, offsets: Sequence[OffsetToCommit]) -> list[ErrorCode | None]:
-        """The answer for each offset that is not written; None for all others.
+        """Returns the answer for each offset that is not written; None for all others.
 
         NONE for an offset of a deleted topic: it is ignored, because the old topic has no offsets any more.
         """
@@ -97,7 +101,7 @@ class CommitTopics:
         return replace(offset, leader_epoch=None)
 
     def unknown(self, name: str, partition: int, topic_id: TopicId | None = None) -> ErrorCode:
-        """The error if there is no such partition, or if the name belongs to a topic other than `topic_id`."""
+        """Returns the error if there is no such partition, or if the name belongs to a topic other than `topic_id`."""
         topic = self._image().topics.get(name)
         if topic_id is not None and (topic is None or topic.topic_id != topic_id):
             return ErrorCode.UNKNOWN_TOPIC_ID

@@ -37,12 +37,12 @@ TopicIdOf = Callable[[str], TopicId | None]
 
 
 def is_outdated(topic: str, value: OffsetValue, topic_id_of: TopicIdOf) -> bool:
-    """True if the topic that the offset was committed for has been deleted."""
+    """Returns True if the topic that the offset was committed for has been deleted."""
     return value.topic_id is None or value.topic_id != topic_id_of(topic)
 
 
 def no_added_age(since_ms: int) -> int:
-    """Outside of test clusters, nothing is older than the clock says."""
+    """Returns 0: outside of test clusters, nothing is older than the clock says."""
     return 0
 
 
@@ -56,7 +56,7 @@ class ExpiryRule:
     added_age_ms: Callable[[int], int] = no_added_age  # by which a test has aged what is from this time
 
     def expired(self, topic: str, value: OffsetValue, wall_ms: int) -> bool:
-        """True if this offset has expired."""
+        """Returns True if this offset has expired."""
         if self.is_subscribed_to(topic):
             return False
         if value.expire_timestamp_ms is not None:  # asked for by the client, before OffsetCommit version 5
@@ -92,7 +92,7 @@ class CommittedOffsets:
         self._waiting.setdefault(key.group, WaitingCommits()).add(producer_id, _topic_partition(key), position, value)
 
     def appended(self, end_offset: Offset, changes: Sequence[Change], producer_id: ProducerId | None = None) -> None:
-        """They are in the leader's log, in a batch that ends before `end_offset`.
+        """Takes up changes that are in the leader's log, in a batch that ends before `end_offset`.
 
         With a producer id they are commits that wait for the end of its transaction.
         """
@@ -105,7 +105,7 @@ class CommittedOffsets:
             self.load_waiting(producer_id, key, end_offset, value)
 
     def _drop_waiting(self, changes: Sequence[Change]) -> None:
-        """Offsets that wait do not count any more once a newer one does, or its deletion."""
+        """Drops the waiting offsets that these commits or deletions supersede."""
         if not self._waiting:
             return
         for key, _ in changes:
@@ -117,7 +117,7 @@ class CommittedOffsets:
                 del self._waiting[key.group]
 
     def transaction_ended(self, end_offset: Offset, producer_id: ProducerId, *, commits: bool) -> None:
-        """The marker that ends the producer's transaction is in the leader's log, before `end_offset`."""
+        """Applies the marker of the producer's transaction, which is in the leader's log before `end_offset`."""
         changes: list[Change] = []
         for group_id in self._groups_of.pop(producer_id, ()):
             waiting = self._waiting.get(group_id)
@@ -138,7 +138,7 @@ class CommittedOffsets:
             newest[_topic_partition(key)] = (end_offset, value)
 
     def commit_through(self, high_watermark: Offset) -> None:
-        """Every replica in sync has the log up to here."""
+        """Commits the changes that every replica in sync now has."""
         pending = self._pending
         while pending and pending[0][0] <= high_watermark:
             end_offset, changes = pending.popleft()
@@ -169,11 +169,11 @@ class CommittedOffsets:
     # --- views ---
 
     def committed(self, group_id: str) -> OffsetsOfGroup:
-        """The offsets that no failover can lose. The caller must not change the mapping."""
+        """Returns the offsets that no failover can lose. The caller must not change the mapping."""
         return self._committed.get(group_id, {})
 
     def latest(self, group_id: str) -> OffsetsOfGroup:
-        """All offsets that are in the log, without those that wait for their transactions; a copy."""
+        """Returns all offsets that are in the log, without those that wait for their transactions; a copy."""
         offsets = dict(self._committed.get(group_id, {}))
         for topic_partition, (_, value) in self._newest.get(group_id, {}).items():
             if value is None:
@@ -183,33 +183,33 @@ class CommittedOffsets:
         return offsets
 
     def pending_end_offset(self, group_id: str) -> Offset | None:
-        """`latest` of this group is committed once the high watermark reaches this offset; None: it already is."""
+        """Returns the high watermark at which `latest` of this group is committed, or None if it already is."""
         newest = self._newest.get(group_id)
         return None if newest is None else max(end_offset for end_offset, _ in newest.values())
 
     def undecided(self, group_id: str, topic_id_of: TopicIdOf) -> set[TopicPartition]:
-        """The partitions whose offset depends on a transaction that has not ended."""
+        """Returns the partitions whose offset depends on a transaction that has not ended."""
         waiting = self._waiting.get(group_id)
         if waiting is None:
             return set()
         return {
-            each
-            for each in waiting
-            if not all(is_outdated(each.topic, value, topic_id_of) for value in waiting.of(each))
+            partition
+            for partition in waiting
+            if not all(is_outdated(partition.topic, value, topic_id_of) for value in waiting.of(partition))
         }
 
     def partitions(self, group_id: str) -> dict[TopicPartition, None]:
-        """All partitions for which there is anything in the log, waiting or not."""
+        """Returns all partitions for which there is anything in the log, waiting or not."""
         return dict.fromkeys((*self.latest(group_id), *self._waiting.get(group_id, ())))
 
     def has_any(self, group_id: str) -> bool:
-        """True if `partitions` is not empty."""
+        """Returns True if `partitions` is not empty."""
         if group_id in self._waiting:
             return True
         return bool(self._committed.get(group_id) if group_id not in self._newest else self.latest(group_id))
 
     def group_ids(self) -> list[str]:
-        """All groups that have offsets, or may have."""
+        """Returns all groups that have offsets, or may have."""
         return list(dict.fromkeys((*self._committed, *self._newest, *self._waiting)))
 
     def __len__(self) -> int:
@@ -220,11 +220,12 @@ class CommittedOffsets:
     def expired(
         self, group_id: str, rule: ExpiryRule | None, topic_id_of: TopicIdOf, wall_ms: int
     ) -> tuple[list[Change], bool]:
-        """Tombstones for all outdated and expired offsets, and True if the group has no others.
+        """Returns tombstones for all outdated and expired offsets, and True if the group has no others.
 
         :param rule: None: no offset expires by time.
         """
-        latest, undecided = self.latest(group_id), self.undecided(group_id, topic_id_of)
+        latest = self.latest(group_id)
+        undecided = self.undecided(group_id, topic_id_of)
         gone = [
             topic_partition
             for topic_partition, value in latest.items()
@@ -234,16 +235,16 @@ class CommittedOffsets:
                 or (rule is not None and rule.expired(topic_partition.topic, value, wall_ms))
             )
         ]
-        waiting = [each for each in self._waiting.get(group_id, ()) if each not in latest]
-        gone += [each for each in waiting if each not in undecided]
+        waiting = [partition for partition in self._waiting.get(group_id, ()) if partition not in latest]
+        gone += [partition for partition in waiting if partition not in undecided]
         return _tombstones(group_id, gone), len(gone) == len(latest) + len(waiting)
 
     def deletion(self, group_id: str) -> list[Change]:
-        """Tombstones for all offsets of a group. They also delete those that wait for their transactions."""
+        """Returns tombstones for all offsets of a group. They also delete those that wait for their transactions."""
         return _tombstones(group_id, self.partitions(group_id))
 
     def outdated_topics(self, topic_id_of: TopicIdOf) -> set[str]:
-        """The names of all topics that have outdated offsets."""
+        """Returns the names of all topics that have outdated offsets."""
         outdated: set[str] = set()
         # Comparing ids is the slowest part, and the offsets of a topic share one object.
         good: dict[str, TopicId | None] = {}

@@ -24,13 +24,13 @@ Found = tuple[GroupEntry, ConsumerGroup, tuple[StateRecord, ...]]
 def group_for_heartbeat(
     shard: GroupShard, request: ConsumerGroupHeartbeatRequest
 ) -> Found | ConsumerGroupHeartbeatResult:
-    """The group and the records to write ahead of its own, or the refusal.
+    """Returns the group and the records to write ahead of its own, or the refusal.
 
     The records delete the group that a new one replaces, and take over the members of a classic one.
     """
     group_id = request.group_id
-    if (found := shard.find(group_id, ConsumerGroup)) is not None:
-        return *found, ()
+    if (entry_and_group := shard.find(group_id, ConsumerGroup)) is not None:
+        return *entry_and_group, ()
     refusal = check_request(request, shard.context.config.consumer.assignors)
     if refusal is not None:
         return refusal
@@ -48,7 +48,7 @@ def group_for_heartbeat(
 
 
 def why_no_consumer_group(shard: GroupShard, group_id: str) -> str:
-    """Kafka's message for GROUP_ID_NOT_FOUND."""
+    """Returns Kafka's message for GROUP_ID_NOT_FOUND."""
     return f"Group {group_id} {'is not a consumer group' if group_id in shard.entries else 'not found'}."
 
 
@@ -64,8 +64,9 @@ def _new_group(shard: GroupShard, group_id: str) -> Found | ConsumerGroupHeartbe
 
 
 def _upgrade(shard: GroupShard, entry: GroupEntry, classic: ClassicGroup) -> Found | ConsumerGroupHeartbeatResult:
-    """A new group with the members of the classic one."""
-    config, factory = shard.context.config.consumer, shard.context.factory
+    """Returns a new group with the members of the classic one."""
+    config = shard.context.config.consumer
+    factory = shard.context.factory
     try:
         if not config.migration_policy.allows_upgrade:
             raise NotUpgradableError("online upgrade is disabled by group.consumer.migration.policy")

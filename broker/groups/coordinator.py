@@ -97,7 +97,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         loaders: Sequence[NewGroupLoader] = GROUP_LOADERS,
         ask_broker: AskBroker | None = None,
     ) -> None:
-        """Share groups reach the leaders of partitions through `ask_broker`."""
+        """Creates the coordinator. Share groups reach the leaders of partitions through `ask_broker`."""
         super().__init__(
             broker_id=broker_id,
             topic=offsets_topic_config(config),
@@ -146,8 +146,11 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return GroupShard(log, topic_id, self._context)
 
     def _topics_changed(self, old: MetadataImage, new: MetadataImage) -> None:
-        """Shards whose log is suspended are told, too: it may come back in the same epoch, and nobody would tell the
-        groups then."""
+        """Tells the shards of the new topics.
+
+        That includes shards whose log is suspended: it may come back in the same epoch, and nobody would tell the
+        groups then.
+        """
         self._context.factory.topics = ImageTopics(new)
         deleted = {topic.name for topic in old.topics.values() if topic.topic_id not in new.topic_names}
         self._commit_topics.deleted(deleted)
@@ -157,11 +160,11 @@ class GroupCoordinator(Coordinator["GroupShard"]):
                 shard.topics_deleted(deleted)
 
     def _shard_of_group(self, group_id: str) -> GroupShard | ErrorCode:
-        """As `_shard`, but the empty id is refused. Only offsets may be committed for it, as ever."""
+        """Returns the shard like `_shard`, but refuses the empty id. Only offsets may be committed for it, as ever."""
         return self._shard(group_id) if group_id else ErrorCode.INVALID_GROUP_ID
 
     def shard_of(self, group_id: str) -> GroupShard | ErrorCode:
-        """For test clusters: the shard of a group, if it serves."""
+        """Returns the shard of a group if it serves, for test clusters."""
         return self._shard(group_id)
 
     # --- the classic protocol ---
@@ -176,10 +179,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return refuse(shard)
-        found = group_to_join(shard, request)
-        if isinstance(found, ErrorCode):
-            return refuse(found)
-        entry, group = found
+        entry_and_group = group_to_join(shard, request)
+        if isinstance(entry_and_group, ErrorCode):
+            return refuse(entry_and_group)
+        entry, group = entry_and_group
         return await shard.ask_committed(
             entry, group, lambda ticket, now_ms: group.join(request, ticket, now_ms), refuse
         )
@@ -190,10 +193,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             # Consumers give up on COORDINATOR_LOAD_IN_PROGRESS here. The rebalance is lost anyway, as in Kafka.
             is_loading = shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
             return SyncResult(ErrorCode.REBALANCE_IN_PROGRESS if is_loading else shard)
-        found = group_of_member(shard, request.group_id)
-        if found is None:
+        entry_and_group = group_of_member(shard, request.group_id)
+        if entry_and_group is None:
             return SyncResult(ErrorCode.UNKNOWN_MEMBER_ID)
-        entry, group = found
+        entry, group = entry_and_group
         return await shard.ask_committed(
             entry, group, lambda ticket, now_ms: group.sync(request, ticket, now_ms), SyncResult
         )
@@ -203,24 +206,24 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         if isinstance(shard, ErrorCode):
             # While a group is loaded its members count as alive, as in Kafka: they need not know.
             return ErrorCode.NONE if shard is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else shard
-        found = group_of_member(shard, request.group_id)
-        if found is None:
+        entry_and_group = group_of_member(shard, request.group_id)
+        if entry_and_group is None:
             return ErrorCode.UNKNOWN_MEMBER_ID
-        entry, group = found
+        entry, group = entry_and_group
         error = group.classic_heartbeat(request, shard.clock.monotonic_ms())
         shard.schedule(entry)
         return error
 
     async def leave(self, request: LeaveRequest) -> LeaveResult:
-        """Administrators also remove members of other kinds of groups with it."""
+        """Removes members. Administrators also remove members of other kinds of groups with it."""
         shard = self._shard_of_group(request.group_id)
         if isinstance(shard, ErrorCode):
             return LeaveResult(shard)
-        found = group_with_members(shard, request.group_id)
-        if found is None:
+        entry_and_group = group_with_members(shard, request.group_id)
+        if entry_and_group is None:
             unknown = tuple((member, ErrorCode.UNKNOWN_MEMBER_ID) for member in request.members)
             return LeaveResult(ErrorCode.NONE, unknown)
-        entry, group = found
+        entry, group = entry_and_group
         return await shard.ask(entry, group, lambda ticket, now_ms: group.leave(request, ticket, now_ms), LeaveResult)
 
     # --- KIP-848 ---
@@ -232,10 +235,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return ConsumerGroupHeartbeatResult(shard, shard.message)
-        found = group_for_heartbeat(shard, request)
-        if isinstance(found, ConsumerGroupHeartbeatResult):
-            return found
-        entry, group, before = found
+        lookup = group_for_heartbeat(shard, request)
+        if isinstance(lookup, ConsumerGroupHeartbeatResult):
+            return lookup
+        entry, group, before = lookup
         return await shard.ask_committed(
             entry,
             group,
@@ -252,7 +255,7 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return StateKeeper(self._shard_of_group, leaders, self._refresh)
 
     def write_share_state(self, group_id: str, writes: Sequence[EncodedWrite]) -> Awaitable[list[ErrorCode]]:
-        """See `StateKeeper.write`."""
+        """Stores the state of share partitions; see `StateKeeper.write`."""
         return self.share_state.write(group_id, writes)
 
     @cached_property
@@ -285,16 +288,18 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return await streams_lookup.heartbeat(self._shard_of_group(request.group_id), request)
 
     async def streams_group_describe(self, group_ids: Sequence[str]) -> list[DescribedStreamsGroup]:
-        return await ask_each(group_ids, lambda one: streams_lookup.describe(self._shard_of_group(one), one))
+        return await ask_each(
+            group_ids, lambda group_id: streams_lookup.describe(self._shard_of_group(group_id), group_id)
+        )
 
     # --- offsets ---
 
     async def commit_offsets(self, request: OffsetCommitRequest) -> OffsetCommitResult:
-        """The empty group id is allowed, as ever."""
+        """Commits offsets. The empty group id is allowed, as ever."""
         return await self._commit(request, self._shard, lambda shard, left: ShardOffsets(shard).commit(left))
 
     async def commit_transaction_offsets(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
-        """The offsets count once the producer's transaction is committed."""
+        """Commits offsets that count once the producer's transaction is committed."""
         offsets = replace(request.offsets, is_transactional=True)
         if request.producer_id < 0 or not 0 <= request.producer_epoch <= _PRODUCER_EPOCH_MAX:
             return OffsetCommitResult((ErrorCode.INVALID_REQUEST,) * len(offsets.offsets))
@@ -310,8 +315,9 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard_of: Callable[[str], GroupShard | ErrorCode],
         write: Callable[[GroupShard, OffsetCommitRequest], Awaitable[OffsetCommitResult]],
     ) -> OffsetCommitResult:
-        """Has the offsets written that are for a partition that exists."""
-        topics, is_member = self._commit_topics, request.generation_or_member_epoch >= 0
+        """Writes the offsets that are for a partition that exists."""
+        topics = self._commit_topics
+        is_member = request.generation_or_member_epoch >= 0
         if not await topics.knows(request.offsets):
             return OffsetCommitResult((ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,) * len(request.offsets))
         offsets = tuple(topics.without_unset_epoch(offset, is_member) for offset in request.offsets)
@@ -354,8 +360,11 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return await TransactionOffsets(shard).end(marker, transaction_version)
 
     async def fetch_offsets(self, request: OffsetFetchRequest) -> OffsetFetchResult:
-        """The answer is true at the moment of the request: a deposed coordinator might show older offsets than those
-        that its successor has acked (rule 21)."""
+        """Returns a group's offsets.
+
+        The answer is true at the moment of the request: a deposed coordinator might show older offsets than those that
+        its successor has acked (rule 21).
+        """
         shard = self._shard(request.group_id)
         if isinstance(shard, ErrorCode):
             return OffsetFetchResult(shard)
@@ -367,8 +376,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         shard = self._shard_of_group(group_id)
         if isinstance(shard, ErrorCode):
             return OffsetDeleteResult(shard)
-        unknown = [self._commit_topics.unknown(*each) for each in partitions]
-        known = [TopicPartition(*each) for each, error in zip(partitions, unknown, strict=True) if not error]
+        unknown = [self._commit_topics.unknown(*partition) for partition in partitions]
+        known = [TopicPartition(*partition) for partition, error in zip(partitions, unknown, strict=True) if not error]
         result = await OffsetRemoval(shard).delete(group_id, known)
         if result.error is not ErrorCode.NONE:
             return result
@@ -378,13 +387,13 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     # --- lists, descriptions, deletion ---
 
     def groups(self) -> Iterator[Group]:
-        """The groups that this broker coordinates. They may change while this iterates."""
+        """Yields the groups that this broker coordinates. They may change while this iterates."""
         for shard in self._active_shards():
             for entry in tuple(shard.entries.values()):
                 yield entry.machine
 
     def committed_offsets(self) -> Iterator[tuple[str, OffsetsOfGroup]]:
-        """The committed offsets of these groups, and of those that have only offsets."""
+        """Yields the committed offsets of this broker's groups, including those that have only offsets."""
         for shard in self._active_shards():
             shard.settle_offsets()
             for group_id in shard.offsets.group_ids():
@@ -393,7 +402,8 @@ class GroupCoordinator(Coordinator["GroupShard"]):
     async def list_groups(
         self, states: Collection[str], types: Collection[str], served: set[int] | None = None
     ) -> tuple[ErrorCode, list[ListedGroup]]:
-        """All groups that this broker coordinates, in one of the states and of one of the types; none named: any.
+        """Returns all groups that this broker coordinates, in one of the states and of one of the types; none named:
+        any.
 
         COORDINATOR_LOAD_IN_PROGRESS while some of them are loaded. The partitions of the offsets topic whose groups are
         in the list are added to `served`.
@@ -436,7 +446,10 @@ class GroupCoordinator(Coordinator["GroupShard"]):
         return await ask_each(group_ids, self._delete_group)
 
     async def _delete_group(self, group_id: str) -> ErrorCode:
-        """A group that has only settings is deleted too, so a retry completes a deletion that was interrupted."""
+        """Deletes one group.
+
+        A group that has only settings is deleted too, so a retry completes a deletion that was interrupted.
+        """
         shard = self._shard(group_id)
         error = shard if isinstance(shard, ErrorCode) else await self.share_offsets.delete_group(shard, group_id)
         settings = self._image.group_overrides(group_id)

@@ -66,24 +66,30 @@ class Group(StateMachine, Protocol):
         """The group itself if it serves members of the classic protocol, otherwise None."""
 
     def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """Topics were created or deleted, or got more partitions."""
+        """Handles topics that were created, were deleted or got more partitions."""
 
     def die(self) -> Effects:
-        """Another group has replaced this one. Clients that wait here must get a response that makes them retry."""
+        """Ends this group, because another one has replaced it.
+
+        Clients that wait here must get a response that makes them retry.
+        """
 
     # --- offsets ---
 
     def check_offset_commit(self, request: OffsetCommitRequest, now_ms: int) -> ErrorCode:
-        """NONE if the client may commit now. A kind without committed offsets returns GROUP_ID_NOT_FOUND."""
+        """Returns NONE if the client may commit now. A kind without committed offsets returns GROUP_ID_NOT_FOUND."""
 
     def check_offset_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
-        """NONE if the client may read the offsets. With GROUP_ID_NOT_FOUND it sees none, and gets no error."""
+        """Returns NONE if the client may read the offsets. With GROUP_ID_NOT_FOUND it sees none, and gets no error."""
 
     def check_offset_delete(self) -> ErrorCode:
-        """NONE if OffsetDelete may remove offsets of topics that the group does not read (KIP-496)."""
+        """Returns NONE if OffsetDelete may remove offsets of topics that the group does not read (KIP-496)."""
 
     def is_subscribed_to(self, topic: str) -> bool:
-        """OffsetDelete refuses such a topic, and its offsets do not expire (KIP-496, KIP-211)."""
+        """Returns True if the group reads the topic.
+
+        OffsetDelete refuses such a topic, and its offsets do not expire (KIP-496, KIP-211).
+        """
 
     @property
     def may_expire(self) -> bool:
@@ -99,16 +105,19 @@ class Group(StateMachine, Protocol):
     # --- lists, deletion ---
 
     def listed(self) -> ListedGroup:
-        """For ListGroups."""
+        """Returns the group's entry for ListGroups."""
 
     def described(self) -> DescribedGroup:
-        """For DescribeGroups. Every kind but the classic one returns `DescribedGroup.not_classic`."""
+        """Describes the group for DescribeGroups.
+
+        Every kind but the classic one returns `DescribedGroup.not_classic`.
+        """
 
     def check_delete(self) -> ErrorCode:
-        """NONE if DeleteGroups may remove the group; NON_EMPTY_GROUP if it has members."""
+        """Returns NONE if DeleteGroups may remove the group; NON_EMPTY_GROUP if it has members."""
 
     def tombstones(self) -> Sequence[StateRecord]:
-        """The records that delete the group's own state. The shard deletes its offsets."""
+        """Returns the records that delete the group's own state. The shard deletes its offsets."""
 
 
 @runtime_checkable
@@ -119,7 +128,7 @@ class RemovesMembers(Group, Protocol):
         """Replies with a LeaveResult."""
 
     def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
-        """For test clusters: how much time each member has left, and each client that was given a member id."""
+        """Returns the time left for each member and each client that was given a member id, for test clusters."""
 
 
 @runtime_checkable
@@ -127,7 +136,7 @@ class Rebalances(RemovesMembers, Protocol):
     """A group whose members own partitions or tasks, and give them up in a rebalance."""
 
     def force_rebalance(self, now_ms: int) -> Effects:
-        """For test clusters: begins a rebalance although nothing has changed. The group must have members."""
+        """Begins a rebalance although nothing has changed, for test clusters. The group must have members."""
 
 
 class ClassicProtocolGroup(Rebalances, Protocol):
@@ -137,10 +146,10 @@ class ClassicProtocolGroup(Rebalances, Protocol):
     """
 
     def metadata_bytes_of(self, member_id: str, group_instance_id: str | None) -> int:
-        """One member's part of `metadata_bytes`, by its id or its instance id; 0 if there is no such member."""
+        """Returns one member's part of `metadata_bytes`, by its id or its instance id; 0 if there is no such member."""
 
     def replacement_for(self, request: JoinRequest, max_batch_bytes: int, now_ms: int) -> Replacement | None:
-        """The group that the member must join instead of this one, or None."""
+        """Returns the group that the member must join instead of this one, or None."""
 
     def join(self, request: JoinRequest, ticket: Ticket, now_ms: int) -> Effects:
         """Replies with a JoinResult. The request must have passed `classic.join.check_join`."""
@@ -149,7 +158,7 @@ class ClassicProtocolGroup(Rebalances, Protocol):
         """Replies with a SyncResult."""
 
     def classic_heartbeat(self, request: HeartbeatRequest, now_ms: int) -> ErrorCode:
-        """NONE, REBALANCE_IN_PROGRESS if the member must join again, or the reason why it is no member."""
+        """Returns NONE, REBALANCE_IN_PROGRESS if the member must join again, or the reason why it is no member."""
 
 
 class MemberTimeouts(NamedTuple):
@@ -182,4 +191,4 @@ class GroupLoader(Protocol):
         """
 
     def groups(self) -> Iterator[Group]:
-        """The groups that exist after the last record."""
+        """Yields the groups that exist after the last record."""

@@ -275,7 +275,7 @@ class GroupConfig:
 
 
 def _check_between(values: ConfigValues, config: type, *field_names: str) -> None:
-    """The first of three settings must lie between the other two."""
+    """Checks that the first of three settings lies between the other two."""
     key, least, most = (key_of(config, name) for name in field_names)
     if not values[least] <= values[key] <= values[most]:
         raise KafkaConfigurationError(
@@ -284,7 +284,8 @@ def _check_between(values: ConfigValues, config: type, *field_names: str) -> Non
 
 
 def _check_heartbeats(values: ConfigValues, config: type) -> None:
-    interval, session = key_of(config, "heartbeat_interval_ms"), key_of(config, "session_timeout_ms")
+    interval = key_of(config, "heartbeat_interval_ms")
+    session = key_of(config, "session_timeout_ms")
     if values[interval] >= values[session]:
         raise KafkaConfigurationError(
             f"{interval.name}={values[interval]}: must be less than {session.name}={values[session]}"

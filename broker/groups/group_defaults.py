@@ -10,7 +10,7 @@ from ...cluster.settings.setting import setting
 
 
 def default_of(name: str) -> Any:
-    """The broker's default for a setting of groups."""
+    """Returns the broker's default for a setting of groups."""
     key = GROUP_CONFIG_KEYS[name]
     parse: Callable[[str], Any] = key.parse
     documentation = f"{key.documentation} A group may have its own `{name}`."
@@ -18,7 +18,7 @@ def default_of(name: str) -> Any:
 
 
 def limit_of(name: str, *, is_upper: bool) -> Any:
-    """The lowest or the highest value that the broker allows for a setting of groups."""
+    """Returns the lowest or the highest value that the broker allows for a setting of groups."""
     limit = LIMITS[name][is_upper]
     assert limit is not None
     parse: Callable[[str], Any] = GROUP_CONFIG_KEYS[name].parse

@@ -20,7 +20,7 @@ from .streams.group import StreamsGroup
 
 
 def new_member_id(name: str) -> str:
-    """Kafka's form of a member id: the client id or the instance id, and a unique part."""
+    """Returns Kafka's form of a member id: the client id or the instance id, and a unique part."""
     return f"{name}-{uuid.uuid4()}"
 
 
@@ -36,11 +36,14 @@ class GroupFactory:
     pace: HeartbeatPace = field(default_factory=HeartbeatPace)
 
     def classic(self, group_id: str) -> ClassicGroup:
-        """An empty group. While it has had no members it is a "simple" one, which has only offsets."""
+        """Returns an empty group. While it has had no members it is a "simple" one, which has only offsets."""
         return ClassicGroup(group_id, config=self.config, new_member_id=new_member_id, wall_ms=self.clock.wall_ms)
 
     def classic_from_record(self, group_id: str, value: bytes) -> ClassicGroup:
-        """:raises WireError: the value is not that of a classic group."""
+        """Returns the classic group that a record describes.
+
+        :raises WireError: the value is not that of a classic group.
+        """
         return ClassicGroup.from_record(
             group_id,
             value,
@@ -53,7 +56,7 @@ class GroupFactory:
     def share(
         self, group_id: str, state: ShareGroupState | None = None, stored: StoredPartitions | None = None
     ) -> ShareGroup:
-        """A share group (KIP-932): a new one, or one with what the log has of it."""
+        """Returns a share group (KIP-932): a new one, or one with what the log has of it."""
         return ShareGroup(
             state or ShareGroupState(group_id),
             stored or StoredPartitions(group_id),
@@ -65,7 +68,7 @@ class GroupFactory:
         )
 
     def consumer(self, group_id: str) -> ConsumerGroup:
-        """A group of KIP-848 without members, to be filled by heartbeats or by replaying its records."""
+        """Returns a group of KIP-848 without members, to be filled by heartbeats or by replaying its records."""
         return ConsumerGroup(
             group_id,
             config=self.config,
@@ -78,7 +81,7 @@ class GroupFactory:
         )
 
     def streams(self, group_id: str) -> StreamsGroup:
-        """A streams group (KIP-1071) without members or topology."""
+        """Returns a streams group (KIP-1071) without members or topology."""
         return StreamsGroup(
             group_id,
             max_size=self.config.streams.max_size,
@@ -91,5 +94,8 @@ class GroupFactory:
         )
 
     def _may_be_alive(self, connection_id: int) -> bool:
-        """Kafka does not notice that a static member has died, and keeps its place until the session ends."""
+        """Returns True if the member with this connection may be alive.
+
+        Kafka does not notice that a static member has died, and keeps its place until the session ends.
+        """
         return self.config.is_strict or self.is_connected(connection_id)

@@ -20,7 +20,10 @@ _SLICE: Final = 500
 async def list_shard(
     shard: GroupShard, states: Collection[str], types: Collection[str]
 ) -> tuple[ErrorCode, list[ListedGroup]]:
-    """The groups of one shard that have one of these states and types, both in lower case. No states or types: all."""
+    """Returns the groups of one shard that have one of these states and types, both in lower case.
+
+    No states or types: all.
+    """
     error = shard.check()
     if error is not ErrorCode.NONE:
         return error, []
@@ -39,7 +42,7 @@ async def list_shard(
 
 
 async def describe_group(shard: GroupShard, group_id: str) -> DescribedGroup:
-    """For DescribeGroups. A group that does not exist is DEAD."""
+    """Describes a group for DescribeGroups. A group that does not exist is DEAD."""
     entry = shard.entries.get(group_id)
     if entry is None:
         return DescribedGroup(group_id, ErrorCode.NONE, f"Group {group_id} not found.")
@@ -49,11 +52,11 @@ async def describe_group(shard: GroupShard, group_id: str) -> DescribedGroup:
 
 
 async def describe_consumer_group(shard: GroupShard, group_id: str) -> DescribedConsumerGroup:
-    """For ConsumerGroupDescribe, which knows only groups of KIP-848."""
-    found = shard.find(group_id, ConsumerGroup)
-    if found is None:
+    """Describes a group for ConsumerGroupDescribe, which knows only groups of KIP-848."""
+    entry_and_group = shard.find(group_id, ConsumerGroup)
+    if entry_and_group is None:
         return DescribedConsumerGroup(group_id, ErrorCode.GROUP_ID_NOT_FOUND, why_no_consumer_group(shard, group_id))
-    entry, group = found
+    entry, group = entry_and_group
     described = group.described_consumer_group()
     error = await shard.committed_through(entry.last_end_offset)
     return described if error is ErrorCode.NONE else DescribedConsumerGroup(group_id, error_of_append(error))

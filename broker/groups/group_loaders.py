@@ -42,7 +42,7 @@ class ClassicGroupLoader:
         return True
 
     def groups(self) -> Iterator[Group]:
-        """Each group is made when it is taken, because the sessions of its members begin then."""
+        """Yields the groups. Each group is made when it is taken, because the sessions of its members begin then."""
         for group_id, value in self._values.items():
             try:
                 yield self._factory.classic_from_record(group_id, value)
@@ -112,10 +112,10 @@ class StreamsGroupLoader:
     def replay(self, record: LogRecord) -> bool:
         if key_version(record.key) not in STREAMS_KEY_VERSIONS:
             return False
-        found = streams_codec.parsed(record.key, record.value)
-        if found is None:
+        group_and_record = streams_codec.parsed(record.key, record.value)
+        if group_and_record is None:
             return False
-        group_id, parsed = found
+        group_id, parsed = group_and_record
         if group_id not in self._groups:
             self._groups[group_id] = self._factory.streams(group_id)
         self._groups[group_id].replay(parsed, record.written_ms)

@@ -42,7 +42,7 @@ class GroupReplay(TransactionalReplay):
     """After `finish`, `offsets` and `groups` have what was found."""
 
     def __init__(self, name: str, factory: GroupFactory, loaders: Sequence[NewGroupLoader]) -> None:
-        """`name` is that of the partition, for log lines."""
+        """Begins a replay. `name` is that of the partition, for log lines."""
         self._name = name
         self._factory = factory
         self._topics = factory.topics  # as of now: a topic recreated while the log is read is another one
@@ -106,7 +106,7 @@ class GroupReplay(TransactionalReplay):
                 yield
 
     def _offset_of(self, record: LogRecord) -> tuple[OffsetKey, OffsetValue] | None:
-        """None, and a line in the log, if the record cannot be read."""
+        """Parses the record of an offset. If it cannot be read, logs that and returns None."""
         assert record.value is not None
         try:
             key, value = parse_offset_key(record.key), parse_offset_value(record.value)
@@ -119,13 +119,13 @@ class GroupReplay(TransactionalReplay):
         return key, value
 
     def groups(self) -> Iterator[Group]:
-        """All groups, one for each id. Offsets without a group get a simple one."""
-        made: set[str] = set()
+        """Yields all groups, one for each id. Offsets without a group get a simple one."""
+        group_ids: set[str] = set()
         for loader in self._loaders:
             for group in loader.groups():
-                if group.group_id not in made:
-                    made.add(group.group_id)
+                if group.group_id not in group_ids:
+                    group_ids.add(group.group_id)
                     yield group
         for group_id in self.offsets.group_ids():
-            if group_id not in made:
+            if group_id not in group_ids:
                 yield self._factory.classic(group_id)

@@ -259,7 +259,7 @@ class DescribedGroup:
 
     @classmethod
     def not_classic(cls, group_id: str, group_type: GroupType) -> DescribedGroup:
-        """Kafka's refusal for a group of any other kind, which has its own request for descriptions."""
+        """Returns Kafka's refusal for a group of any other kind, which has its own request for descriptions."""
         return cls(group_id, ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a classic group.", type=group_type)
 
 

@@ -21,13 +21,15 @@ class SettingsOfGroups:
 
     def reconfigure(self, config: GroupConfig) -> None:
         """Takes the broker's new defaults."""
-        self._broker, self._resolved = values_of(config), {}
+        self._broker = values_of(config)
+        self._resolved = {}
 
     def of(self, group_id: str) -> GroupSettings:
-        """The settings of a group, as they are now."""
+        """Returns the settings of a group, as they are now."""
         image = self._image()
         if image.configs is not self._stored:
-            self._stored, self._resolved = image.configs, {}
+            self._stored = image.configs
+            self._resolved = {}
         overrides = image.group_overrides(group_id)
         key = group_id if overrides else None
         if key not in self._resolved:

@@ -26,7 +26,7 @@ class LateCommits:
     """Tracks the commits of all producers during one leadership."""
 
     def __init__(self, since_ms: int) -> None:
-        """`since_ms` is when this broker became the coordinator. Times are monotonic."""
+        """Begins to track commits. `since_ms` is when this broker became the coordinator. Times are monotonic."""
         self._since_ms = since_ms
         self._last: OrderedDict[ProducerId, tuple[int, LastConnection]] = OrderedDict()  # with the time of its use
 
@@ -34,7 +34,7 @@ class LateCommits:
         return len(self._last)
 
     def holds_back(self, producer_id: ProducerId, origin: ClientConnection | Attempt, now_ms: int) -> bool:
-        """True if the commit may be late, and must be sent again. Otherwise it must be written now."""
+        """Returns True if the commit may be late, and must be sent again. Otherwise it must be written now."""
         known = self._last.pop(producer_id, None)
         last = LastConnection(self._since_ms) if known is None else known[1]
         self._last[producer_id] = now_ms, last

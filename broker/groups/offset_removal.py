@@ -38,7 +38,7 @@ class OffsetRemoval:
     """Deletes and expires the offsets and groups of one shard."""
 
     def __init__(self, shard: GroupShard, added_age_ms: Callable[[int], int] = no_added_age) -> None:
-        """For `added_age_ms`, see `ExpiryRule`."""
+        """Prepares removals in a shard. For `added_age_ms`, see `ExpiryRule`."""
         self._shard = shard
         self._added_age_ms = added_age_ms
         self._config = shard.context.config
@@ -57,14 +57,15 @@ class OffsetRemoval:
             return OffsetDeleteResult(error)
         shard.queue.flush()
         existing = shard.offsets.partitions(group_id)
-        subscribed = {topic: group.is_subscribed_to(topic) for topic in {each.topic for each in partitions}}
+        subscribed = {topic: group.is_subscribed_to(topic) for topic in {partition.topic for partition in partitions}}
         errors = tuple(
-            ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if subscribed[each.topic] else ErrorCode.NONE for each in partitions
+            ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if subscribed[partition.topic] else ErrorCode.NONE
+            for partition in partitions
         )
         gone: list[Change] = [
-            (OffsetKey(group_id, *each), None)
-            for each in dict.fromkeys(partitions)
-            if not subscribed[each.topic] and each in existing
+            (OffsetKey(group_id, *partition), None)
+            for partition in dict.fromkeys(partitions)
+            if not subscribed[partition.topic] and partition in existing
         ]
         error = await self._write_tombstones(gone)
         return OffsetDeleteResult(ErrorCode.NONE, errors) if error is ErrorCode.NONE else OffsetDeleteResult(error)
@@ -108,7 +109,8 @@ class OffsetRemoval:
             pieces.append((tombstones, []))
         if not pieces and entry is not None:
             shard.remove(entry)
-        left, refused = len(pieces), False
+        left = len(pieces)
+        refused = False
 
         def piece_done(error: ErrorCode, in_log: bool) -> None:
             nonlocal left, refused
@@ -146,8 +148,12 @@ class OffsetRemoval:
             logger.info("offsets_expired partition=%s epoch=%d offsets=%d", shard, shard.log.leader_epoch, expired)
 
     def expire_group(self, entry: GroupEntry) -> int:
-        """The number of removed offsets. The group is removed too if it has no members and no offset is left."""
-        shard, group = self._shard, entry.machine
+        """Removes a group's expired offsets, and returns their number.
+
+        The group is removed too if it has no members and no offset is left.
+        """
+        shard = self._shard
+        group = entry.machine
         shard.queue.flush()  # a queued commit keeps the group
         wall_ms = confirmed_wall_ms(self._clock)
         rule = None if wall_ms is None else self._rule_of(entry)  # rule 42
@@ -167,11 +173,15 @@ class OffsetRemoval:
         # Dead letters are kept longer than offsets. Without the offsets, a retry would run finished jobs again.
         if not group.may_expire or group.group_id.startswith(PROGRESS_PREFIX):
             return None
-        retention_ms, since_ms = self._config.offsets_retention_ms, group.offsets_expire_since_ms
+        retention_ms = self._config.offsets_retention_ms
+        since_ms = group.offsets_expire_since_ms
         return ExpiryRule(retention_ms, since_ms, group.is_subscribed_to, self._added_age_ms)
 
     def _log_failure(self, error: ErrorCode) -> None:
-        """Nobody waits for it. The next expiry, or the next coordinator, finds the remaining offsets again."""
+        """Logs a failed append, for which nobody waits.
+
+        The next expiry, or the next coordinator, finds the remaining offsets again.
+        """
         if error is not ErrorCode.NONE:
             logger.warning("tombstones_not_written partition=%s error=%s", self._shard, error.name)
 
@@ -191,7 +201,7 @@ class _ApplyDeletions:
 
 
 def _pieces(changes: Sequence[Change]) -> Iterator[tuple[list[StateRecord], list[Change]]]:
-    """The changes and their records, cut into batches of a moderate size."""
+    """Yields the changes and their records, cut into batches of a moderate size."""
     records: list[StateRecord] = []
     piece: list[Change] = []
     size = 0
@@ -200,7 +210,9 @@ def _pieces(changes: Sequence[Change]) -> Iterator[tuple[list[StateRecord], list
         more = batch_size_bytes((record,))
         if piece and size + more > _TOMBSTONES_BYTES:
             yield records, piece
-            records, piece, size = [], [], 0
+            records = []
+            piece = []
+            size = 0
         records.append(record)
         piece.append(change)
         size += more

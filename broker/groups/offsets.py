@@ -73,7 +73,9 @@ class ShardOffsets:
             if error is not ErrorCode.NONE:
                 logger.info("commit_failed partition=%s group=%s error=%s", shard, request.group_id, error.name)
             client_error = _error_of_commit(error)
-            result = OffsetCommitResult(tuple(client_error if one is ErrorCode.NONE else one for one in errors))
+            result = OffsetCommitResult(
+                tuple(client_error if own_error is ErrorCode.NONE else own_error for own_error in errors)
+            )
             shard.waiters.respond(ticket, result)
             if not in_log:
                 shard.maybe_forget(entry)
@@ -86,7 +88,7 @@ class ShardOffsets:
         return result
 
     def _entry_to_commit(self, request: OffsetCommitRequest) -> tuple[GroupEntry | None, ErrorCode]:
-        """The group, if this member may commit now. A commit without a group creates a simple one."""
+        """Returns the group, if this member may commit now. A commit without a group creates a simple one."""
         shard = self._shard
         entry = shard.entries.get(request.group_id)
         if entry is None:
@@ -103,12 +105,13 @@ class ShardOffsets:
         return entry, error
 
     def _prepared(self, request: OffsetCommitRequest) -> tuple[list[Change], list[StateRecord], list[ErrorCode]]:
-        """What to write, and one error for each offset of the request.
+        """Returns what to write, and one error for each offset of the request.
 
         Nothing is written if it does not fit into one batch. The loop ends there, as a request may have ten times more.
         """
         wall_ms = self._clock.wall_ms()
-        size, size_max = 0, self._shard.log.max_batch_bytes  # 0: this broker no longer has the partition
+        size = 0
+        size_max = self._shard.log.max_batch_bytes  # 0: this broker no longer has the partition
         changes: list[Change] = []
         records: list[StateRecord] = []
         errors: list[ErrorCode] = []
@@ -133,7 +136,7 @@ class ShardOffsets:
     # --- fetch ---
 
     async def fetch(self, request: OffsetFetchRequest) -> OffsetFetchResult:
-        """The offsets of one group. A group that does not exist has none."""
+        """Returns the offsets of one group. A group that does not exist has none."""
         shard = self._shard
         entry = shard.entries.get(request.group_id)
         if entry is None:
@@ -166,14 +169,16 @@ class ShardOffsets:
         if request.partitions is None:
             asked = sorted({*offsets, *undecided})
         else:
-            asked = [TopicPartition(*each) for each in request.partitions]
+            asked = [TopicPartition(*partition) for partition in request.partitions]
         topic_id_of = self._shard.topic_id_of
         fetched = [
-            _undecided(each, topic_id_of) if each in undecided else _committed(each, offsets.get(each), topic_id_of)
-            for each in asked
+            _undecided(partition, topic_id_of)
+            if partition in undecided
+            else _committed(partition, offsets.get(partition), topic_id_of)
+            for partition in asked
         ]
         if request.partitions is None:
-            fetched = [each for each in fetched if each.offset is not None or each.error is not ErrorCode.NONE]
+            fetched = [offset for offset in fetched if offset.offset is not None or offset.error is not ErrorCode.NONE]
         return OffsetFetchResult(ErrorCode.NONE, tuple(fetched))
 
 

@@ -11,7 +11,7 @@ OFFSETS_TOPIC: Final = "__consumer_offsets"
 
 
 def offsets_topic_config(config: GroupConfig) -> StateTopicConfig:
-    """How the topic is created, if it is missing."""
+    """Returns how the topic is created, if it is missing."""
     return StateTopicConfig(
         name=OFFSETS_TOPIC,
         partition_count=config.offsets_topic_num_partitions,

@@ -105,12 +105,12 @@ class GroupMetadata:
 
 
 def offset_record(key: OffsetKey, value: OffsetValue | None) -> StateRecord:
-    """A committed offset, or with None its tombstone."""
+    """Returns the record of a committed offset, or with None its tombstone."""
     return StateRecord(_offset_key(key), None if value is None else _offset_value(value))
 
 
 def group_metadata_record(group_id: str, metadata: GroupMetadata | None, wall_ms: int) -> StateRecord:
-    """A generation of a group, or with None the group's tombstone.
+    """Returns the record of a group's generation, or with None the group's tombstone.
 
     `wall_ms` is when the group entered its state, used if `metadata` does not say so.
     """
@@ -124,7 +124,8 @@ def _offset_key(key: OffsetKey) -> bytes:
 
 
 def _offset_value(value: OffsetValue) -> bytes:
-    offset, committed_ms = value.offset, value.commit_timestamp_ms
+    offset = value.offset
+    committed_ms = value.commit_timestamp_ms
     topic_id = b"" if value.topic_id is None else value.topic_id.bytes
     if value.expire_timestamp_ms is not None:
         head = _HEAD_WITH_EXPIRY.pack(_OFFSET_VALUE_VERSION_WITH_EXPIRY, offset)
@@ -168,7 +169,7 @@ def _member_value(member: MemberMetadata) -> bytes:
 
 
 def key_version(key: bytes) -> int:
-    """The version of a key, which is the kind of its record.
+    """Returns the version of a key, which is the kind of its record.
 
     :raises WireError: there are not even two bytes.
     """
@@ -179,7 +180,7 @@ def key_version(key: bytes) -> int:
 
 
 def parse_offset_key(key: bytes) -> OffsetKey:
-    """A key of version 0 or 1.
+    """Parses a key of version 0 or 1.
 
     :raises WireError:
     """
@@ -190,7 +191,7 @@ def parse_offset_key(key: bytes) -> OffsetKey:
 
 
 def parse_group_metadata_key(key: bytes) -> GroupMetadataKey:
-    """A key of version 2.
+    """Parses a key of version 2.
 
     :raises WireError:
     """
@@ -201,7 +202,7 @@ def parse_group_metadata_key(key: bytes) -> GroupMetadataKey:
 
 
 def parse_key(key: bytes) -> OffsetKey | GroupMetadataKey | None:
-    """The key of an offset or of a classic group; None for every other version: the caller asks `key_version`.
+    """Returns the key of an offset or of a classic group; None for every other version: the caller asks `key_version`.
 
     :raises WireError: the bytes are not what the version says.
     """
@@ -212,7 +213,7 @@ def parse_key(key: bytes) -> OffsetKey | GroupMetadataKey | None:
 
 
 def is_known_offset_value(value: bytes) -> bool:
-    """True if `parse_offset_value` knows the version of the value."""
+    """Returns True if `parse_offset_value` knows the version of the value."""
     return len(value) >= 2 and 0 <= _INT16.unpack_from(value)[0] <= _VALUE_VERSION_MAX
 
 
@@ -242,7 +243,7 @@ def parse_offset_value(value: bytes) -> OffsetValue:
 
 @lru_cache(4096)
 def parse_topic_id(data: bytes) -> TopicId:
-    """Cached, as millions of offsets belong to a few thousand topics."""
+    """Parses a topic id. It is cached, as millions of offsets belong to a few thousand topics."""
     if len(data) != _TOPIC_ID_BYTES:
         raise WireError(f"a topic id of {len(data)} bytes")
     return TopicId(bytes=data)
@@ -280,7 +281,10 @@ def _member(reader: WireReader, version: int) -> MemberMetadata:
 
 
 def record_reader(data: bytes, *, flexible: bool = False) -> WireReader:
-    """For a key or a value. Only its size limits its elements: a target assignment may have a million partitions."""
+    """Returns a reader for a key or a value.
+
+    Only its size limits its elements: a target assignment may have a million partitions.
+    """
     return WireReader(data, 0, flexible, len(data))
 
 

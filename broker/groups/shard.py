@@ -80,28 +80,35 @@ class GroupShard(Shard[Group]):
             yield
 
     def activated(self) -> None:
-        """Also looks for topics that are gone. A commit is taken only for a topic that exists, so a topic whose id does
-        not exist now was deleted after it: this broker's metadata are at least as new as those that gave it the
-        leadership, and no earlier coordinator took a commit under later ones."""
+        """Tells the groups of the current topics, and looks for topics that are gone.
+
+        A commit is taken only for a topic that exists, so a topic whose id does not exist now was deleted after it:
+        this broker's metadata are at least as new as those that gave it the leadership, and no earlier coordinator took
+        a commit under later ones.
+        """
         self.topics_changed()
         deleted = self.offsets.outdated_topics(self.topic_id_of)
         if deleted:
             self.topics_deleted(deleted)
 
     def topic_id_of(self, name: str) -> TopicId | None:
-        """The id of the topic that has this name now."""
+        """Returns the id of the topic that has this name now."""
         return self.context.factory.topics.id_of(name)
 
     def topics_changed(self) -> None:
-        """Topics were created, deleted or got more partitions; the factory has the newest."""
-        topics, now_ms = self.context.factory.topics, self.clock.monotonic_ms()
+        """Tells the groups that topics were created, deleted or got more partitions; the factory has the newest."""
+        topics = self.context.factory.topics
+        now_ms = self.clock.monotonic_ms()
         for entry in tuple(self.entries.values()):
             self.carry_out(entry, entry.machine, entry.machine.metadata_changed(topics, now_ms))
         self.context.follow_topics(self)
 
     def topics_deleted(self, topics: Collection[str]) -> None:
-        """Their offsets are no longer shown. The next expiry, which is due now, writes the tombstones group by group;
-        it spares the offsets of a topic that was created again under the same name."""
+        """Schedules the removal of the offsets of deleted topics, which are no longer shown.
+
+        The next expiry, which is due now, writes the tombstones group by group; it spares the offsets of a topic that
+        was created again under the same name.
+        """
         logger.debug("topics_deleted partition=%s topics=%s", self, topics)
         self.context.expiry_due.set()
 
@@ -118,16 +125,19 @@ class GroupShard(Shard[Group]):
         return entry
 
     def add_if_room(self, group: Group) -> GroupEntry | None:
-        """None if this broker already holds as many groups as it may."""
+        """Adds a group, or returns None if this broker already holds as many groups as it may."""
         return self.add(group.group_id, group) if self.context.group_count < self.context.config.max_groups else None
 
     def find(self, group_id: str, kind: type[G]) -> tuple[GroupEntry, G] | None:
-        """The group with this id, for a request that only one kind serves. None if it is missing or of another kind."""
+        """Returns the group with this id, for a request that only one kind serves.
+
+        None if it is missing or of another kind.
+        """
         entry = self.entries.get(group_id)
         return (entry, entry.machine) if entry is not None and isinstance(entry.machine, kind) else None
 
     def claim(self, group: Group) -> tuple[GroupEntry, tuple[StateRecord, ...]] | ErrorCode:
-        """The entry for a new group, and the tombstones that its first append must begin with.
+        """Returns the entry for a new group, and the tombstones that its first append must begin with.
 
         That append makes it the group of the entry. Returns GROUP_ID_NOT_FOUND if the id belongs to a group that is not
         replaceable, and GROUP_MAX_SIZE_REACHED if this broker holds as many groups as it may.
@@ -172,12 +182,18 @@ class GroupShard(Shard[Group]):
                 self._metadata_bytes[entry.key] = size
 
     def replaced(self, entry: GroupEntry, before: Group) -> None:
-        """A group has changed its type. Clients that still wait in the old one are told to join the new one."""
+        """Ends the earlier form of a group that has changed its type.
+
+        Clients that still wait in the old one are told to join the new one.
+        """
         logger.info("group_type_changed group=%s to=%s", entry.key, entry.machine.type.value)
         self.carry_out(entry, before, before.die())
 
     def keep(self, group_id: str) -> None:
-        """An offset of the group is in the log. The group may have been forgotten while the commit was queued."""
+        """Makes sure that a group exists, because one of its offsets is in the log.
+
+        The group may have been forgotten while the commit was queued.
+        """
         if group_id not in self.entries and not self.closed:
             self.add(group_id, self.context.factory.classic(group_id))
 
@@ -197,7 +213,7 @@ class GroupShard(Shard[Group]):
         begin: Callable[[Ticket, int], Effects],
         refuse: Callable[[ErrorCode], A],
     ) -> A:
-        """As in the runtime; nothing may be left of the group afterwards."""
+        """Passes a request to the group, as `Shard.ask` does; nothing may be left of the group afterwards."""
         result = await super().ask(entry, machine, begin, refuse)
         self.maybe_forget(entry)
         return result
@@ -209,7 +225,7 @@ class GroupShard(Shard[Group]):
         begin: Callable[[Ticket, int], Effects],
         refuse: Callable[[ErrorCode], ResultWithError],
     ) -> ResultWithError:
-        """As `ask`, for responses that may need no record of their own.
+        """Passes a request to the group like `ask`, for responses that may need no record of their own.
 
         An append of unknown outcome may have changed a group that mirrors its log, with nobody waiting for it any
         more. The response must not show what the next coordinator may not have (rule 21).

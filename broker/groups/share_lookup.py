@@ -14,12 +14,14 @@ from .share_request import DescribedShareGroup, ShareHeartbeatRequest, ShareHear
 
 
 def find_share_group(shard: GroupShard, group_id: str, *, create: bool) -> tuple[GroupEntry, ShareGroup] | Refused:
-    """As in Kafka, a share group takes the id of no other group, even an empty one: its offsets would be lost.
+    """Finds or creates a share group.
+
+    As in Kafka, a share group takes the id of no other group, even an empty one: its offsets would be lost.
 
     A new group is forgotten again by `shard.maybe_forget`, unless it has a record by then.
     """
-    if (found := shard.find(group_id, ShareGroup)) is not None:
-        return found
+    if (entry_and_group := shard.find(group_id, ShareGroup)) is not None:
+        return entry_and_group
     if group_id in shard.entries:
         return Refused(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} is not a share group.")
     if not create:
@@ -33,18 +35,21 @@ def find_share_group(shard: GroupShard, group_id: str, *, create: bool) -> tuple
 async def share_heartbeat(
     shard: GroupShard, keeper: StateKeeper, request: ShareHeartbeatRequest
 ) -> ShareHeartbeatResult:
-    """For ShareGroupHeartbeat. A join creates the group. Where it begins in new topics is stored before the member's
-    records, so the response waits for that, too."""
+    """Serves ShareGroupHeartbeat.
+
+    A join creates the group. Where it begins in new topics is stored before the member's records, so the response waits
+    for that, too.
+    """
     if refusal := check_request(request):
         return ShareHeartbeatResult(*refusal)
     names = () if request.member_epoch == LEAVE_EPOCH else request.subscribed_topic_names or ()
     starts = await keeper.look_up_starts(shard, request.group_id, names) if names else NO_STARTS
     if error := shard.check():
         return ShareHeartbeatResult(error, error.message)
-    found = find_share_group(shard, request.group_id, create=request.member_epoch == JOIN_EPOCH)
-    if isinstance(found, Refused):
-        return ShareHeartbeatResult(*found)
-    entry, group = found
+    entry_and_group = find_share_group(shard, request.group_id, create=request.member_epoch == JOIN_EPOCH)
+    if isinstance(entry_and_group, Refused):
+        return ShareHeartbeatResult(*entry_and_group)
+    entry, group = entry_and_group
     if names and not group.check_heartbeat(request) and (error := keeper.store_starts(shard, group, names, starts)):
         shard.maybe_forget(entry)
         return ShareHeartbeatResult(error, error.message)
@@ -54,11 +59,11 @@ async def share_heartbeat(
 
 
 async def describe_share_group(shard: GroupShard, group_id: str) -> DescribedShareGroup:
-    """For ShareGroupDescribe. It shows only what every replica in sync has."""
-    found = find_share_group(shard, group_id, create=False)
-    if isinstance(found, Refused):
-        return DescribedShareGroup(group_id, *found)
-    entry, group = found
+    """Describes a group for ShareGroupDescribe. It shows only what every replica in sync has."""
+    entry_and_group = find_share_group(shard, group_id, create=False)
+    if isinstance(entry_and_group, Refused):
+        return DescribedShareGroup(group_id, *entry_and_group)
+    entry, group = entry_and_group
     described = group.described_share_group()
     error = await shard.committed_through(entry.last_end_offset)
     return described if error is ErrorCode.NONE else DescribedShareGroup(group_id, error_of_append(error))

@@ -13,15 +13,15 @@ from .streams.request import DescribedStreamsGroup, StreamsHeartbeatRequest, Str
 
 
 async def heartbeat(shard: GroupShard | ErrorCode, request: StreamsHeartbeatRequest) -> StreamsHeartbeatResult:
-    """`shard` is that of the group, or the reason why this broker has none."""
+    """Serves StreamsGroupHeartbeat. `shard` is that of the group, or the reason why this broker has none."""
     if (refusal := check_request(request)) is not None:
         return StreamsHeartbeatResult(*refusal)
     if isinstance(shard, ErrorCode):
         return StreamsHeartbeatResult(shard, shard.message)
-    found = _group_for(shard, request)
-    if isinstance(found, Refused):
-        return StreamsHeartbeatResult(*found)
-    entry, group, before = found
+    lookup = _group_for(shard, request)
+    if isinstance(lookup, Refused):
+        return StreamsHeartbeatResult(*lookup)
+    entry, group, before = lookup
     return await shard.ask_committed(
         entry, group, lambda ticket, now_ms: group.heartbeat(request, ticket, now_ms, before), StreamsHeartbeatResult
     )
@@ -30,10 +30,10 @@ async def heartbeat(shard: GroupShard | ErrorCode, request: StreamsHeartbeatRequ
 def _group_for(
     shard: GroupShard, request: StreamsHeartbeatRequest
 ) -> tuple[GroupEntry, StreamsGroup, tuple[StateRecord, ...]] | Refused:
-    """The group, and the tombstones of the empty group of another type that it replaces."""
+    """Returns the group, and the tombstones of the empty group of another type that it replaces."""
     group_id = request.group_id
-    if (found := shard.find(group_id, StreamsGroup)) is not None:
-        return *found, ()
+    if (entry_and_group := shard.find(group_id, StreamsGroup)) is not None:
+        return *entry_and_group, ()
     if request.member_epoch != JOIN_EPOCH:
         # The group was deleted while the member was away. With Kafka's GROUP_ID_NOT_FOUND it would give up.
         return unknown_member(request.member_id, group_id)
@@ -50,11 +50,11 @@ async def describe(shard: GroupShard | ErrorCode, group_id: str) -> DescribedStr
     """Shows only what every replica in sync has."""
     if isinstance(shard, ErrorCode):
         return DescribedStreamsGroup(group_id, shard)
-    found = shard.find(group_id, StreamsGroup)
-    if found is None:
+    entry_and_group = shard.find(group_id, StreamsGroup)
+    if entry_and_group is None:
         why = "is not a streams group" if group_id in shard.entries else "not found"
         return DescribedStreamsGroup(group_id, ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} {why}.")
-    entry, group = found
+    entry, group = entry_and_group
     described = group.described_streams_group()
     error = await shard.committed_through(entry.last_end_offset)
     return described if error is ErrorCode.NONE else DescribedStreamsGroup(group_id, error_of_append(error))

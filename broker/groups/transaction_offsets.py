@@ -32,7 +32,8 @@ class TransactionOffsets:
 
     async def commit(self, request: TransactionOffsetCommitRequest) -> OffsetCommitResult:
         """Appends the valid offsets of the request, which then wait for the end of the transaction."""
-        shard, offsets = self._shard, request.offsets
+        shard = self._shard
+        offsets = request.offsets
         producer = Producer(request.producer_id, request.producer_epoch, _SEQUENCE, is_transactional=True)
         error = await shard.outcome_of(
             shard.log.join_transaction(request.transaction, producer.producer_id, producer.producer_epoch)
@@ -47,10 +48,11 @@ class TransactionOffsets:
                 *(shard, offsets.group_id, request.transaction.transactional_id, error.name),
             )
             result = OffsetCommitResult((_error_of_join(error),) * len(offsets.offsets))
-        return OffsetCommitResult(tuple(_error_for_client(each, request) for each in result.errors))
+        return OffsetCommitResult(tuple(_error_for_client(code, request) for code in result.errors))
 
     def _may_be_late(self, request: TransactionOffsetCommitRequest) -> bool:
-        shard, origin = self._shard, request.connection or request.attempt
+        shard = self._shard
+        origin = request.connection or request.attempt
         return origin is not None and shard.late_commits.holds_back(
             request.producer_id, origin, shard.clock.monotonic_ms()
         )
@@ -75,15 +77,18 @@ class TransactionOffsets:
 
 
 def _error_of_join(error: ErrorCode) -> ErrorCode:
-    """The transaction's coordinator could not be asked: the client must try again, but at no other broker
-    (KAFKA-16386)."""
+    """Returns the client's error after a failure to join the transaction.
+
+    If the transaction's coordinator could not be asked, the client must try again, but at no other broker
+    (KAFKA-16386).
+    """
     if error is ErrorCode.NOT_ENOUGH_REPLICAS:
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     return error_of_append(error)
 
 
 def _error_for_client(error: ErrorCode, request: TransactionOffsetCommitRequest) -> ErrorCode:
-    """The error in words that the client knows."""
+    """Returns the error in words that the client knows."""
     if error is ErrorCode.INVALID_TXN_STATE and request.transaction.knows_abortable:
         return ErrorCode.TRANSACTION_ABORTABLE
     if error is ErrorCode.STALE_MEMBER_EPOCH and not request.offsets.understands_member_epochs:

@@ -32,7 +32,7 @@ class WaitingCommits(Generic[K, V]):
         self._keys: dict[ProducerId, dict[K, None]] = {}
 
     def __len__(self) -> int:
-        """The number of keys."""
+        """Returns the number of keys."""
         return len(self._by_key)
 
     def __contains__(self, key: K) -> bool:
@@ -42,24 +42,25 @@ class WaitingCommits(Generic[K, V]):
         return iter(self._by_key)
 
     def of(self, key: K) -> Collection[V]:
-        """All waiting commits of a key."""
+        """Returns all waiting commits of a key."""
         return [value for _, value in self._by_key.get(key, {}).values()]
 
     def add(self, producer_id: ProducerId, key: K, position: int, value: V) -> None:
-        """A commit in the producer's open transaction."""
+        """Adds a commit to the producer's open transaction."""
         self._by_key.setdefault(key, {})[producer_id] = position, value
         self._keys.setdefault(producer_id, {})[key] = None
 
     def drop(self, key: K, before: int = LOG_END) -> None:
-        """Another commit of the key counts, or its deletion: none that stands before it ever will."""
+        """Drops the waiting commits of a key before a position, because a later commit or deletion counts."""
         waiting = self._by_key.get(key)
         if waiting is None:
             return
-        for producer_id in [each for each, (position, _) in waiting.items() if position < before]:
+        for producer_id in [producer for producer, (position, _) in waiting.items() if position < before]:
             self._remove(producer_id, key)
 
     def _remove(self, producer_id: ProducerId, key: K) -> None:
-        waiting, keys = self._by_key[key], self._keys[producer_id]
+        waiting = self._by_key[key]
+        keys = self._keys[producer_id]
         del waiting[producer_id], keys[key]
         if not waiting:
             del self._by_key[key]

@@ -23,7 +23,7 @@ class Backlog:
     """The waiting connections of one listening socket, which must not block."""
 
     def __init__(self, listening: socket.socket, per_second: int) -> None:
-        """`per_second` is how many connections a busy broker accepts besides one in each turn."""
+        """Creates the backlog. `per_second` is how many connections a busy broker accepts besides one in each turn."""
         self._socket = listening
         self._per_second = per_second
         self._now = asyncio.get_running_loop().time
@@ -54,7 +54,7 @@ class PlainAcceptor:
         self._server: asyncio.AbstractServer
 
     async def start(self, backlog: int) -> None:
-        """`backlog` is how many connections may wait in the kernel."""
+        """Begins to accept connections. `backlog` is how many connections may wait in the kernel."""
         self._server = await self._loop.create_server(self._accepted, sock=self._socket, backlog=backlog)
 
     def close(self) -> None:

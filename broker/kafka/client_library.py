@@ -22,7 +22,7 @@ class ClientLibrary(Enum):
 
 
 def library_of(request: Any) -> ClientLibrary:
-    """The library that has sent this request of ApiVersions."""
+    """Returns the library that has sent this request of ApiVersions."""
     name = get(request, "client_software_name", "")
     if name.startswith("confluent-kafka-") or "rdkafka" in name + get(request, "client_software_version", ""):
         return ClientLibrary.LIBRDKAFKA
@@ -30,7 +30,7 @@ def library_of(request: Any) -> ClientLibrary:
 
 
 def software_of(request: Any) -> str:
-    """The name and version of the software in this request of ApiVersions; "" if it has none."""
+    """Returns the name and version of the software in this request of ApiVersions; "" if it has none."""
     name, version = get(request, "client_software_name", ""), get(request, "client_software_version", "")
     software = f"{name[:60]} {version[:60]}".strip()
     return software if software.isascii() and software.isprintable() else ""

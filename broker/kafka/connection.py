@@ -123,8 +123,9 @@ class Connection(asyncio.BufferedProtocol):
         return self._listener.name
 
     def described(self) -> OpenConnection:
-        """Who is connected, and for how long. A client that waits for a response is not idle."""
-        dispatcher, login = self._dispatcher, self._login
+        """Describes who is connected, and for how long. A client that waits for a response is not idle."""
+        dispatcher = self._dispatcher
+        login = self._login
         return OpenConnection(
             dispatcher.client.host,
             int(self.peer.rpartition(":")[2]),
@@ -152,7 +153,8 @@ class Connection(asyncio.BufferedProtocol):
             refusal = refusal or str(error)
         self._dispatcher = Dispatcher(self._listener, self.connection_id, client, address[0], address[1])
         self._broker.stalled_producers.opened(self.connection_id, self)
-        self._client, self.user = client, client.owner
+        self._client = client
+        self.user = client.owner
         refusal = refusal or self._limits.identified(self)
         if transport.get_extra_info("ssl_object") is not None:
             self.read_ahead_bytes = _TLS_READ_AHEAD_BYTES
@@ -171,7 +173,7 @@ class Connection(asyncio.BufferedProtocol):
             self.close(refusal)
 
     def _certificate(self) -> bytes | None:
-        """The certificate that says who the client is, if it has shown one by TLS.
+        """Returns the certificate that says who the client is, if it has shown one by TLS.
 
         With SASL only the login says so. TLS has checked the certificate, but it needs no name, as in Kafka.
         """
@@ -222,7 +224,8 @@ class Connection(asyncio.BufferedProtocol):
         return False  # close: the client reads no responses
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        buffer, login = self._frames.buffer(), self._login
+        buffer = self._frames.buffer()
+        login = self._login
         if login is not None and login.is_unauthenticated:
             return buffer[:_SHORT_READ_BYTES]
         return buffer[:_SHORT_READ_BYTES] if not self.unfinished_bytes and self._limits.is_short(self.user) else buffer
@@ -278,7 +281,8 @@ class Connection(asyncio.BufferedProtocol):
             self._note_unread()
         if self._dispatcher.client is not self._client:
             self._note_login()
-        complete, login = self._requests_bytes, self._login
+        complete = self._requests_bytes
+        login = self._login
         if login is not None and login.is_unauthenticated:
             if not self._closing:
                 login.held(complete + self._frames.held_bytes)
@@ -326,11 +330,13 @@ class Connection(asyncio.BufferedProtocol):
     # --- closing ---------------------------------------------------------------------------------------------
 
     def is_idle(self) -> bool:
-        """True if no request is being served, or if the client does not read its responses and so waits for none."""
+        """Returns True if no request is being served, or if the client does not read its responses and so waits for
+        none.
+        """
         return self.has_unread_responses() or not self._running
 
     def has_unread_responses(self) -> bool:
-        """True if responses wait for the client to read them.
+        """Returns True if responses wait for the client to read them.
 
         Updates `active_at` if the client has read something since the last check.
         """
@@ -343,7 +349,7 @@ class Connection(asyncio.BufferedProtocol):
         return True
 
     def idle_since(self) -> float:
-        """When the client last sent or read something."""
+        """Returns when the client last sent or read something."""
         self.has_unread_responses()
         return self.active_at
 
@@ -448,14 +454,16 @@ class Connection(asyncio.BufferedProtocol):
         if left > 0:  # it was extended
             self._throttle = asyncio.get_running_loop().call_later(left, self._end_throttle)
             return
-        self._throttled_until, self._throttle = 0.0, None
+        self._throttled_until = 0.0
+        self._throttle = None
         self.active_at = self._now()
         if not self._closing:
             self._pump()
             self._settle()
 
     def _begin(self, frame: bytearray) -> None:
-        login, began = self._login, self._now()
+        login = self._login
+        began = self._now()
         try:
             if login is None or login.is_permanent:
                 self._dispatcher.dispatch(frame, self)
@@ -472,7 +480,8 @@ class Connection(asyncio.BufferedProtocol):
             self.close("a request failed")
 
     def _pause_if_long(self, began: float) -> None:
-        seconds, login = self._now() - began, self._login
+        seconds = self._now() - began
+        login = self._login
         if seconds <= LONG_REQUEST_SECONDS or self._closing or (login is not None and login.is_unauthenticated):
             return
         if pause_ms := round(1000 * self._limits.long_requests.pause_after(self.user, seconds, self._now())):

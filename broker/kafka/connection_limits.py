@@ -73,7 +73,7 @@ class ConnectionLimits:
         self.requests: Final[Budget[LimitedConnection]] = Budget("kafka_requests", 0, close=_abort)
         self.paused: Final[Budget[LimitedConnection]] = Budget("kafka_paused", PAUSED_BYTES_MAX, close=_abort)
         self.places: Final[Budget[LimitedConnection]] = Budget(
-            "kafka_connections", 0, factor=9, close=_abort, order=lambda each: each.active_at
+            "kafka_connections", 0, factor=9, close=_abort, order=lambda connection: connection.active_at
         )
         self.connections: Final[dict[LimitedConnection, str]] = {}  # each with its client's host
         self._per_ip: Counter[str] = Counter()
@@ -95,9 +95,12 @@ class ConnectionLimits:
     def reconfigure(self, config: KafkaConfig) -> None:
         """Takes new limits for new connections. As in Kafka, those that are open stay."""
         self._config = config
-        self.requests.limit, self.places.limit = config.queued_request_bytes_max, config.connections_max
-        self._listeners_max = {each.name: each.connections_max for each in config.listeners}
-        rates = {"": config.connection_rate_max} | {each.name: each.connection_rate_max for each in config.listeners}
+        self.requests.limit = config.queued_request_bytes_max
+        self.places.limit = config.connections_max
+        self._listeners_max = {listener.name: listener.connections_max for listener in config.listeners}
+        rates = {"": config.connection_rate_max} | {
+            listener.name: listener.connection_rate_max for listener in config.listeners
+        }
         self._rates_max = {name: rate for name, rate in rates.items() if rate < _NO_RATE_LIMIT}
         self._rates = {name: self._rates.get(name) or SampledRate() for name in self._rates_max}
 
@@ -138,14 +141,18 @@ class ConnectionLimits:
         return f"{connection.user} has its share of max.connections, which is {self._config.connections_max}"
 
     def refusal(self, host: str, more: int = 0) -> str | None:
-        """The reason to close a connection from this host. `more` are on their way, and `opened` does not know them."""
+        """Returns the reason to close a connection from this host.
+
+        `more` are on their way, and `opened` does not know them.
+        """
         if self._is_stopped:
             return "the broker is shutting down"
         if self.is_cut_off():
             return CUT_OFF
         if len(self.connections) + more > self._config.connections_max:
             return f"max.connections is {self._config.connections_max}"
-        overrides, per_ip_max = self._config.per_ip_overrides, self._config.connections_per_ip_max
+        overrides = self._config.per_ip_overrides
+        per_ip_max = self._config.connections_per_ip_max
         per_ip_max = overrides.get(normal_host(host), per_ip_max) if overrides else per_ip_max
         if self._per_ip[host] > per_ip_max:
             return f"max.connections.per.ip is {per_ip_max}"
@@ -183,13 +190,14 @@ class ConnectionLimits:
     # --- memory of requests ----------------------------------------------------------------------------------
 
     def is_short(self, user: str) -> bool:
-        """True if the user may only send small requests now."""
+        """Returns True if the user may only send small requests now."""
         return self.requests.total > 0 and (user in self._waiting or self.requests.available(user) <= 0)
 
     def held(self, connection: LimitedConnection, complete_bytes: int, unfinished_bytes: int) -> None:
         """Records how much a connection now holds in complete requests, and needs for the one that is arriving."""
         is_new = unfinished_bytes != connection.unfinished_bytes
-        connection.complete_bytes, connection.unfinished_bytes = complete_bytes, unfinished_bytes
+        connection.complete_bytes = complete_bytes
+        connection.unfinished_bytes = unfinished_bytes
         if is_new:
             self._arriving.pop(connection, None)
             self._stop_waiting(connection)
@@ -228,12 +236,15 @@ class ConnectionLimits:
 
     def _close_stalled(self) -> None:
         """Closes connections whose requests do not arrive, unless their user holds less than all those who wait."""
-        now, least = self.now(), min(map(self.requests.held_by, self._waiting))
-        for each, since in tuple(self._arriving.items()):
-            is_stalled = now - max(since, each.active_at) > _SILENT_SECONDS_MAX or now - since > _ARRIVAL_SECONDS_MAX
-            is_in_the_way = each.user in self._waiting or self.requests.held_by(each.user) >= least
-            if is_stalled and is_in_the_way and self.requests.amount_of(each):
-                self.requests.close(each)
+        now = self.now()
+        least = min(map(self.requests.held_by, self._waiting))
+        for connection, since in tuple(self._arriving.items()):
+            is_stalled = (
+                now - max(since, connection.active_at) > _SILENT_SECONDS_MAX or now - since > _ARRIVAL_SECONDS_MAX
+            )
+            is_in_the_way = connection.user in self._waiting or self.requests.held_by(connection.user) >= least
+            if is_stalled and is_in_the_way and self.requests.amount_of(connection):
+                self.requests.close(connection)
 
     # --- idle connections ------------------------------------------------------------------------------------
 

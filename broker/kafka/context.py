@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 
 def fetch_sessions(sessions_max: int) -> FetchSessions:
-    """An empty cache for up to `sessions_max` fetch sessions."""
+    """Returns an empty cache for up to `sessions_max` fetch sessions."""
     return FetchSessions(sessions_max, lambda: 1 + randbelow(2**31 - 1))
 
 

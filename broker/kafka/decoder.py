@@ -90,7 +90,8 @@ def _entity_reader(kind: type) -> Read:
 
 def _read_tags(reader: WireReader, tagged: dict[int, tuple[Assign, Read]], entity: object) -> None:
     for _ in range(reader.tag_count()):
-        tag, size = reader.uvarint(), reader.uvarint()
+        tag = reader.uvarint()
+        size = reader.uvarint()
         entry = tagged.get(tag)
         if entry is None:
             reader.view(size)
@@ -118,7 +119,7 @@ def _field_reader(field: dataclasses.Field[Any]) -> Read:
 
 
 def without_none(kind: Any) -> tuple[Any, bool]:
-    """The type, and whether it may be None."""
+    """Returns the type, and whether it may be None."""
     parts = get_args(kind)
     if NoneType not in parts:
         return kind, False

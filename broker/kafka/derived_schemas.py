@@ -126,7 +126,7 @@ _NUMBERS: Final = {"int8": "i8", "int32": "i32", "int64": "i64"}
 
 
 def derived_schema(name: str, version: int, side: str, class_name: str) -> ModuleType:
-    """A module like kio's for a version in `DERIVED`.
+    """Returns a module like kio's for a version in `DERIVED`.
 
     :param side: "request" or "response"
     :param class_name: that of the whole message; its parts keep their names
@@ -139,7 +139,7 @@ def derived_schema(name: str, version: int, side: str, class_name: str) -> Modul
     kinds = [kind for kind in vars(source).values() if getattr(kind, "__module__", None) == source.__name__]
     for kind in kinds:
         flexible = kind.__flexible__ if derived.flexible is None else derived.flexible
-        made = parts[kind] = dataclasses.make_dataclass(
+        derived_class = parts[kind] = dataclasses.make_dataclass(
             class_name if kind is kinds[-1] else kind.__name__,
             _fields(kind, getattr(derived, side), parts),
             namespace={"__flexible__": flexible},
@@ -147,23 +147,23 @@ def derived_schema(name: str, version: int, side: str, class_name: str) -> Modul
             slots=True,
             kw_only=True,
         )
-        made.__module__ = module.__name__
-        setattr(module, made.__name__, made)
+        derived_class.__module__ = module.__name__
+        setattr(module, derived_class.__name__, derived_class)
     return module
 
 
 def _fields(kind: type, changes: _Changes, parts: Mapping[type, type]) -> list[tuple[str, Any, Any]]:
-    found = []
+    derived_fields = []
     for field in dataclasses.fields(kind):
         if field.name not in changes.removed:
             copy = dataclasses.field(default=field.default, metadata=field.metadata)
-            found.append((field.name, _with_parts(field.type, parts), copy))
-        found += [_added(each) for each in changes.added if each.after == field.name]
-    return found
+            derived_fields.append((field.name, _with_parts(field.type, parts), copy))
+        derived_fields += [_added(added) for added in changes.added if added.after == field.name]
+    return derived_fields
 
 
 def _with_parts(hint: Any, parts: Mapping[type, type]) -> Any:
-    """The type, with the new classes in place of kio's."""
+    """Returns the type, with the new classes in place of kio's."""
     arguments = get_args(hint)
     if get_origin(hint) is tuple:
         return tuple[_with_parts(arguments[0], parts), ...]  # type: ignore[misc]

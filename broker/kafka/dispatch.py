@@ -109,7 +109,10 @@ class Dispatcher:
     def __init__(
         self, listener: ListenerContext, connection_id: int, client: ClientIdentity, address: str, port: int
     ) -> None:
-        """`address` and `port` are the client's, as the socket reports them."""
+        """Creates the dispatcher of one connection.
+
+        `address` and `port` are the client's, as the socket reports them.
+        """
         self._broker = listener.broker
         self._quotas = self._broker.quotas
         self._request_times: dict[str, Histogram] = self._broker.request_times
@@ -145,18 +148,20 @@ class Dispatcher:
         key, version, correlation_id = HEADER.unpack_from(frame)
         known = self._known_header(frame)
         if known is not None:
-            route, context, position = known.route, known.context, known.position
+            route = known.route
+            context = known.context
+            position = known.position
         else:
             try:
-                found = _find_route_or_respond(self._routes.find, key, version, correlation_id, connection)
+                served_route = _find_route_or_respond(self._routes.find, key, version, correlation_id, connection)
             except UnservedVersionError as error:
                 if not 0 <= version < self._routes.oldest_version(APIS[key]):
                     raise
                 self._warn_of_old_version(frame, APIS[key], version)
                 raise OutdatedVersionError(str(error)) from None
-            if found is None:
+            if served_route is None:
                 return
-            route = found
+            route = served_route
             context, position = self._read_header(frame, route)
         if len(frame) > PLAIN_REQUEST_BYTES_MAX and not route.api.bulky:
             raise WireError(f"{route.api.name} request of {len(frame)} bytes")
@@ -180,7 +185,10 @@ class Dispatcher:
     def dispatch_login(
         self, frame: bytearray, connection: Responder, handle: Callable[[Route, bytearray], Any]
     ) -> None:
-        """Like `dispatch`, with the login's own handler. That returns an encoded response, or an awaitable of one."""
+        """Dispatches a request like `dispatch`, with the login's own handler.
+
+        That returns an encoded response, or an awaitable of one.
+        """
         key, version, correlation_id = HEADER.unpack_from(frame)
         route = _find_route_or_respond(find_route, key, version, correlation_id, connection)
         if route is not None:
@@ -193,7 +201,7 @@ class Dispatcher:
         self._deliver(connection, 0, _BARE_TOKEN, response, len(frame), perf_counter())
 
     def api_versions(self, route: Route, frame: bytearray) -> bytes:
-        """The encoded response to ApiVersions, the only request with an ordinary handler before a login."""
+        """Returns the encoded response to ApiVersions, the only request with an ordinary handler before a login."""
         context, position = self._read_header(frame, route)
         response: bytes = self._call_handler(route, frame, position, context)
         return response
@@ -201,8 +209,12 @@ class Dispatcher:
     # --- the steps -------------------------------------------------------------------------------------------
 
     def _known_header(self, frame: bytearray) -> _Header | None:
-        """Most clients repeat one kind of request, or alternate between two, such as a fetch and an acknowledgement."""
-        last, earlier = self._last_header, self._earlier_header
+        """Returns the recent header with which the frame begins, or None.
+
+        Most clients repeat one kind of request, or alternate between two, such as a fetch and an acknowledgement.
+        """
+        last = self._last_header
+        earlier = self._earlier_header
         if last is None or last.begins(frame):
             return last
         if earlier is None or not earlier.begins(frame):
@@ -218,7 +230,7 @@ class Dispatcher:
         watch.sent_old_version(api.name.title().replace("_", ""), version, self._routes.oldest_version(api))
 
     def _read_header(self, frame: bytearray, route: Route) -> tuple[RequestContext, int]:
-        """The context for the handler, and the position of the request's body."""
+        """Returns the context for the handler, and the position of the request's body."""
         client_id, body = read_client_id(frame, route)
         self.client_id = client_id[:NAME_LENGTH_MAX]
         context = RequestContext(
@@ -272,7 +284,7 @@ class Dispatcher:
 
 
 def read_client_id(frame: bytearray, route: Route) -> tuple[str, WireReader]:
-    """The last part of a request's header, and a reader of the body behind it."""
+    """Returns the last part of a request's header, and a reader of the body behind it."""
     cursor = WireReader(frame, HEADER_SIZE, elements_max=ELEMENTS_FOR_ANYBODY)
     client_id = cursor.nullable_string() or ""  # null counts as empty, as in Apache Kafka
     cursor.flexible = route.flexible  # the client id has a classic length in every version
@@ -283,8 +295,11 @@ def read_client_id(frame: bytearray, route: Route) -> tuple[str, WireReader]:
 def _find_route_or_respond(
     find: Callable[[int, int], Route], key: int, version: int, correlation_id: int, connection: Responder
 ) -> Route | None:
-    """Like `find_route`. ApiVersions in an unsupported version has no route, but gets a response: the supported
-    versions, in version 0 (KIP-511)."""
+    """Returns the route, or answers an unsupported version of ApiVersions itself and returns None.
+
+    ApiVersions in an unsupported version has no route, but gets a response: the supported versions, in version 0
+    (KIP-511).
+    """
     try:
         return find(key, version)
     except UnservedVersionError:

@@ -26,7 +26,7 @@ class FrameReader:
     __slots__ = ("_begun", "_bytes_max", "_filled", "_frame", "_limit_key", "_shared", "_size", "error", "refused")
 
     def __init__(self, shared: memoryview, bytes_max: int) -> None:
-        """`shared` belongs to this reader only between `buffer` and `received`."""
+        """Creates the reader. `shared` belongs to this reader only between `buffer` and `received`."""
         self._shared = shared
         self.set_limit(bytes_max, "socket.request.max.bytes")
         self._begun = b""  # the bytes after the last complete request, if fewer than a length takes
@@ -37,7 +37,7 @@ class FrameReader:
         self.refused = b""  # the invalid length that caused `error`, as received
 
     def set_limit(self, bytes_max: int, key: str) -> None:
-        """The largest request from now on, and the setting that says so."""
+        """Sets the size of the largest request, and the name of the setting that says so."""
         self._bytes_max = bytes_max
         self._limit_key = key
 
@@ -53,7 +53,7 @@ class FrameReader:
         return self._size if is_large else 0
 
     def buffer(self) -> memoryview:
-        """The buffer for the next bytes."""
+        """Returns the buffer for the next bytes."""
         if self._frame is not None:
             return memoryview(self._frame)[self._filled :]
         if self._begun:

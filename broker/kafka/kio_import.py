@@ -19,7 +19,7 @@ _HIDDEN: Final = "hypothesis"
 
 
 def import_kio(module: str) -> ModuleType:
-    """The module of kio with this full name."""
+    """Imports the module of kio with this full name."""
     if _HOOKED not in sys.modules:
         with hidden_package(_HIDDEN):
             importlib.import_module(_HOOKED)

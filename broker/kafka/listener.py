@@ -42,7 +42,10 @@ class KafkaListener:
     """All listeners of one broker. Lives on one event loop. Call `bind`, then `serve`, then `stop`."""
 
     def __init__(self, config: KafkaConfig, routes: Callable[[int, int], Routes] = plain_routes) -> None:
-        """:raises KafkaConfigurationError: the certificates of a listener cannot be used."""
+        """Loads the certificates of the listeners.
+
+        :raises KafkaConfigurationError: the certificates of a listener cannot be used.
+        """
         self.limits: Final = ConnectionLimits(config)
         self.unauthenticated: Final = UnauthenticatedLimits(config.unauthenticated_per_ip_max, config.login_seconds_max)
         # A client is in one of them after the other, and must not count twice in between.
@@ -51,7 +54,9 @@ class KafkaListener:
         self._config = config
         self._routes = routes
         self._read_buffer = memoryview(bytearray(SHARED_BUFFER_BYTES))
-        self._tls = {each.name: _open_tls(each.security.tls) for each in config.listeners if each.security.tls}
+        self._tls = {
+            listener.name: _open_tls(listener.security.tls) for listener in config.listeners if listener.security.tls
+        }
         self._sasl: dict[str, SaslContext] = {}  # once it serves
         self._sockets: dict[str, list[socket.socket]] = {}
         self._servers: list[_Server] = []
@@ -62,11 +67,11 @@ class KafkaListener:
 
         :raises KafkaError: one of them cannot be bound
         """
-        for each in self._config.listeners:
+        for listener in self._config.listeners:
             try:
-                self._sockets[each.name] = hold_port(each.listen.host, each.listen.port)
+                self._sockets[listener.name] = hold_port(listener.listen.host, listener.listen.port)
             except OSError as error:
-                raise _refused(each, error) from error
+                raise _refused(listener, error) from error
         return {name: sockets[0].getsockname()[1] for name, sockets in self._sockets.items()}
 
     async def serve(self, broker: BrokerContext) -> None:
@@ -76,14 +81,14 @@ class KafkaListener:
         """
         self.broker = broker
         self.limits.start(broker.unsent_responses)
-        for each in self._config.listeners:
+        for listener in self._config.listeners:
             try:
-                for bound in self._sockets[each.name]:
+                for bound in self._sockets[listener.name]:
                     bound.listen(_BACKLOG)  # uvloop would not report a failure
-                    self._servers.append(await self._serve_at(bound, each, broker))
+                    self._servers.append(await self._serve_at(bound, listener, broker))
             except OSError as error:
-                raise _refused(each, error) from error
-            del self._sockets[each.name]
+                raise _refused(listener, error) from error
+            del self._sockets[listener.name]
 
     async def _serve_at(self, bound: socket.socket, config: ListenerConfig, broker: BrokerContext) -> _Server:
         new_connection = self._connections(config, broker)
@@ -104,7 +109,8 @@ class KafkaListener:
 
     def _connections(self, config: ListenerConfig, broker: BrokerContext) -> Callable[[], Connection]:
         """Makes the connections of one listener."""
-        settings, rules = config.security.sasl, config.security.principal_rules
+        settings = config.security.sasl
+        rules = config.security.principal_rules
         if settings is None:
             return partial(
                 self._new_connection, ListenerContext(broker, self.limits, config.name, rules, routes=self._routes)
@@ -129,11 +135,11 @@ class KafkaListener:
 
         :raises KafkaConfigurationError: the certificates cannot be used
         """
-        before = {each.name: each.security.tls for each in self._config.listeners}
+        before = {listener.name: listener.security.tls for listener in self._config.listeners}
         changed = {
-            each.name: _open_tls(tls, self._tls[each.name].certificates)
-            for each in config.listeners
-            if (tls := each.security.tls) is not None and (reads_stores or tls != before[each.name])
+            listener.name: _open_tls(tls, self._tls[listener.name].certificates)
+            for listener in config.listeners
+            if (tls := listener.security.tls) is not None and (reads_stores or tls != before[listener.name])
         }
         return partial(self._reconfigure, config, changed)
 
@@ -141,22 +147,24 @@ class KafkaListener:
         self._config = config
         self._tls.update(tls)
         self.limits.reconfigure(config)
-        for each in config.listeners:
-            context, settings = self._sasl.get(each.name), each.security.sasl
+        for listener in config.listeners:
+            context = self._sasl.get(listener.name)
+            settings = listener.security.sasl
             if context is not None and settings is not None and settings != context.config:
-                context.config, context.mechanisms = settings, _mechanisms(settings, self.broker)
+                context.config = settings
+                context.mechanisms = _mechanisms(settings, self.broker)
 
     def is_connected(self, connection_id: int) -> bool:
-        """True while the connection is open, as far as this side knows. Looks at every connection."""
+        """Returns True while the connection is open, as far as this side knows. Looks at every connection."""
         return any(connection.connection_id == connection_id for connection in self.limits.connections)
 
     def open_connections(self) -> list[OpenConnection]:
-        """The connections of all listeners, for operators."""
-        return [each.described() for each in self.limits.connections if isinstance(each, Connection)]
+        """Returns the connections of all listeners, for operators."""
+        return [connection.described() for connection in self.limits.connections if isinstance(connection, Connection)]
 
     def connection_counts(self) -> Counter[str]:
-        """The number of open connections, by the listeners' names."""
-        counts = Counter({each.name: 0 for each in self._config.listeners})
+        """Returns the number of open connections, by the listeners' names."""
+        counts = Counter({listener.name: 0 for listener in self._config.listeners})
         counts.update(connection.listener_name for connection in self.limits.connections)
         return counts
 

@@ -23,13 +23,13 @@ NO_THROTTLE: Final = timedelta(0)
 
 @cache
 def request_schema(name: str, version: int) -> ModuleType:
-    """kio's module for a request, such as ("list_offsets", 7)."""
+    """Returns kio's module for a request, such as ("list_offsets", 7)."""
     return _schema(name, version, "request")
 
 
 @cache
 def response_schema(name: str, version: int) -> ModuleType:
-    """kio's module for a response. It also has the classes of the response's nested parts."""
+    """Returns kio's module for a response. It also has the classes of the response's nested parts."""
     return _schema(name, version, "response")
 
 
@@ -40,26 +40,26 @@ def _schema(name: str, version: int, side: str) -> ModuleType:
 
 
 def class_name(name: str, suffix: str) -> str:
-    """The name of kio's class for an API: ("list_offsets", "Request") gives "ListOffsetsRequest"."""
+    """Returns the name of kio's class for an API: ("list_offsets", "Request") gives "ListOffsetsRequest"."""
     return "".join(part.capitalize() for part in name.split("_")) + suffix
 
 
 @cache
 def request_class(name: str, version: int) -> type:
-    """kio's class for a request."""
+    """Returns kio's class for a request."""
     kind: type = getattr(request_schema(name, version), class_name(name, "Request"))
     return kind
 
 
 @cache
 def request_reader(name: str, version: int) -> Callable[..., tuple[Any, int]]:
-    """`decoder.decode` for one kind of request."""
+    """Returns `decoder.decode` for one kind of request."""
     return partial(decode, request_class(name, version))
 
 
 @cache
 def response_writer(name: str, version: int) -> Callable[[io.BytesIO, Any], None]:
-    """A function that writes one response to a buffer."""
+    """Returns a function that writes one response to a buffer."""
     kind = getattr(response_schema(name, version), class_name(name, "Response"))
     writer: Callable[[io.BytesIO, Any], None] = import_kio("kio.serial").entity_writer(kind)
     return writer
@@ -67,7 +67,8 @@ def response_writer(name: str, version: int) -> Callable[[io.BytesIO, Any], None
 
 def encoded(part: Any) -> bytes:
     """Encodes one part of a response. Long responses are written part by part, so that other requests need not wait."""
-    buffer, kind = io.BytesIO(), part.__class__
+    buffer = io.BytesIO()
+    kind = part.__class__
     _part_writer(kind)(buffer, part)
     return buffer.getvalue()
 
@@ -94,5 +95,5 @@ def make(kind: type, /, **values: Any) -> Any:
 
 
 def get(message: Any, field: str, default: Any) -> Any:
-    """The value of a request's field, or `default` in versions that lack the field."""
+    """Returns the value of a request's field, or `default` in versions that lack the field."""
     return getattr(message, field, default)

@@ -82,7 +82,7 @@ class Outbox:
             self._transport.write(b"".join(parts))
 
     def resume(self) -> None:
-        """Call this when the transport resumes writing. It may pause again before this returns."""
+        """Continues to send when the transport resumes writing. It may pause again before this returns."""
         self.is_paused = False
         self._write_backlog()
 

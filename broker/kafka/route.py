@@ -66,7 +66,7 @@ class Route:
 
 @cache
 def find_route(key: int, version: int) -> Route:
-    """The route for an API key and version.
+    """Returns the route for an API key and version.
 
     :raises UnservedVersionError: the API is served, but not in this version.
     :raises WireError: the API is not served.
@@ -102,11 +102,11 @@ class Routes:
     __slots__ = ()
 
     def find(self, key: int, version: int) -> Route:
-        """See `find_route`."""
+        """Returns the route for an API key and version; see `find_route`."""
         return find_route(key, version)
 
     def oldest_version(self, api: Api) -> int:
-        """The lowest version that `find` accepts."""
+        """Returns the lowest version that `find` accepts."""
         return api.min_version
 
     def log_in(self, route: Route, frame: bytearray, handle: Callable[[Route, bytearray], Any]) -> Any:
@@ -115,7 +115,7 @@ class Routes:
 
 
 def plain_routes(connection_id: int, client_port: int) -> Routes:
-    """The handlers as they are."""
+    """Returns the handlers as they are."""
     return Routes()
 
 
@@ -127,7 +127,7 @@ def import_usual_routes() -> None:
 
 
 def encoded_response(route: Route, response: Any) -> Parts:
-    """The body of a response that a handler has returned."""
+    """Returns the body of a response that a handler has returned."""
     if type(response) is bytes:  # the handler has already encoded it
         return (response,)
     assert route.write is not None

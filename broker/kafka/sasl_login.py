@@ -82,11 +82,11 @@ class SaslLogin:
         return self._sasl.unauthenticated.arrived(connection, self._dispatcher.client.host, on_place, served_from)
 
     def is_queued(self) -> bool:
-        """See `UnauthenticatedLimits.is_queued`."""
+        """Returns True if the connection waits for a place; see `UnauthenticatedLimits.is_queued`."""
         return self._counted is not None and self._sasl.unauthenticated.is_queued(self._counted)
 
     def closed(self) -> None:
-        """Call this when the connection has ended."""
+        """Cleans up after the connection has ended."""
         self._stop_counting()
 
     def _stop_counting(self) -> None:
@@ -100,7 +100,7 @@ class SaslLogin:
         self._sasl.unauthenticated.held(self._counted, size)
 
     def served_at_once(self, serve: Callable[[int], None], byte_count: int) -> bool:
-        """See `UnauthenticatedLimits.served_at_once`."""
+        """Serves the bytes unless other connections wait; see `UnauthenticatedLimits.served_at_once`."""
         return self._sasl.unauthenticated.served_at_once(serve, byte_count)
 
     def wait_for_turn(self, serve: Callable[[], None]) -> None:
@@ -108,7 +108,9 @@ class SaslLogin:
         self._sasl.unauthenticated.wait_for_turn(serve, has_begun=self._exchange is not None)
 
     def blocks_reading(self, is_serving: bool) -> bool:
-        """True after a failure, in the queue, and while a token is checked: that decides what the next bytes are."""
+        """Returns True after a failure, in the queue, and while a token is checked: that decides what the next bytes
+        are.
+        """
         return self.failure is not None or self.is_queued() or (is_serving and not self._state.is_logged_in)
 
     # --- requests --------------------------------------------------------------------------------------------
@@ -148,7 +150,7 @@ class SaslLogin:
                 self._dispatcher.dispatch_login(frame, connection, partial(self._handle, step))
 
     def _handle(self, step: LoginStep, route: Route, frame: bytearray) -> bytes | Awaitable[bytes]:
-        """The encoded response, or an awaitable of it."""
+        """Returns the encoded response, or an awaitable of it."""
         if step is LoginStep.TAKE_TOKEN:
             return self._take_token(read_client_id(frame, route)[1].byte_string(), route.version)
         if step is LoginStep.BEGIN:
@@ -204,7 +206,10 @@ class SaslLogin:
         return await refusal
 
     def _accept(self, response: Response, version: int) -> bytes:
-        """:raises LoginError: the login has failed"""
+        """Encodes the response to a step of the login, and completes the login after the last one.
+
+        :raises LoginError: the login has failed
+        """
         # client case: refused-token
         if response.refusal is not None:
             # kafkajs does not read the token: it would take itself for logged in, and connect again and again.
@@ -254,7 +259,7 @@ class SaslLogin:
     # --- failures --------------------------------------------------------------------------------------------
 
     async def _refuse(self, response: Any, reason: str) -> Any:
-        """The last response of this connection. It waits, so that guessing takes long (KIP-306)."""
+        """Returns the last response of this connection. It waits, so that guessing takes long (KIP-306)."""
         self._state.fail()
         self._broker.login_counts.failed[self._listener_name] += 1
         self.failure = f"login failed: {reason[:_REASON_LENGTH_MAX]}"

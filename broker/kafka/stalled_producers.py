@@ -72,11 +72,11 @@ class StalledProducers:
         self._elections.pop(connection_id, None)
 
     def started(self, connection_id: int) -> None:
-        """A new producer has asked for its producer id."""
+        """Notes that a new producer has asked for its producer id."""
         self._elections[connection_id] = None
 
     def added_offsets(self, connection_id: int, transactional_id: str, image: Callable[[], MetadataImage]) -> None:
-        """AddOffsetsToTxn has succeeded, so the producer turns to the group's coordinator now."""
+        """Notes that AddOffsetsToTxn has succeeded, so that the producer now turns to the group's coordinator."""
         self.went_on(connection_id)
         if connection_id not in self._connections:
             return
@@ -86,7 +86,7 @@ class StalledProducers:
         self._watch(_Silence(connection_id, transactional_id, elections if known is None else known, image))
 
     def went_on(self, connection_id: int) -> None:
-        """The producer does not wait for a group coordinator, or no longer."""
+        """Notes that the producer is not waiting for a group coordinator."""
         timer = self._timers.pop(connection_id, None)
         if timer is not None:
             timer.cancel()

@@ -97,8 +97,10 @@ class _Meter:
 
     def answered(self, parts: Parts | None) -> Parts | None:
         """Counts the request, and pauses the connection if it was too much. None: the client wants no response."""
-        context, key = self._context, self._route.api.key
-        pause_ms, throttle = context.take_throttle_ms(), context.throttle
+        context = self._context
+        key = self._route.api.key
+        pause_ms = context.take_throttle_ms()
+        throttle = context.throttle
         if throttle is not None:  # the last quota may have been removed while the request waited
             pause_ms = max(pause_ms, throttle.pause_for_time(self._seconds))
             if key == PRODUCE_KEY:
@@ -129,10 +131,12 @@ def with_throttle_time(route: Route, parts: Parts, pause_ms: int) -> Parts:
 
 @cache
 def _place_of_throttle_time(name: str, version: int) -> int | None:
-    """Where it is in a response. Nearly all begin with it. A few have an error before it, or end with it, as Produce
-    does. The oldest have none."""
+    """Returns the position of the throttle time in a response.
+
+    Nearly all begin with it. A few have an error before it, or end with it, as Produce does. The oldest have none.
+    """
     kind = getattr(response_schema(name, version), class_name(name, "Response"))
-    names = [each.name for each in fields(kind) if "tag" not in each.metadata]
+    names = [field.name for field in fields(kind) if "tag" not in field.metadata]
     if names[:1] == ["throttle_time"]:
         return 0
     if names[:2] == ["error_code", "throttle_time"]:

@@ -76,13 +76,13 @@ class TlsAcceptor:
                 logger.warning("kafka_accept_failed error=%s", error)
                 await asyncio.sleep(_PAUSE_SECONDS)
                 continue
-            for each, host in ((accepted, address[0]), *backlog.take()):
-                task = self._loop.create_task(self._shake_hands(each, host, len(self._handshakes) + 1))
+            for client_socket, host in ((accepted, address[0]), *backlog.take()):
+                task = self._loop.create_task(self._shake_hands(client_socket, host, len(self._handshakes) + 1))
                 self._handshakes.add(task)
                 task.add_done_callback(self._handshakes.discard)
 
     async def _shake_hands(self, accepted: socket.socket, host: str, handshakes: int) -> None:
-        """`handshakes` are under way, with this one."""
+        """Runs one TLS handshake. `handshakes` is the number that are under way, including this one."""
         task = asyncio.current_task()
         assert task is not None
         handshake = _Handshake(task)

@@ -92,7 +92,7 @@ class UnauthenticatedLimits:
         return None
 
     def is_queued(self, connection: UnauthenticatedConnection) -> bool:
-        """True if its address has no place for it yet. Until then it must not be served."""
+        """Returns True if its address has no place for it yet. Until then it must not be served."""
         entry = self._entries.get(connection)
         return entry is not None and entry.on_place is not None
 
@@ -121,7 +121,8 @@ class UnauthenticatedLimits:
     def _give_place(self, entry: _Entry) -> None:
         assert entry.on_place is not None
         self._loop.call_soon(entry.on_place)
-        entry.on_place, entry.since = None, max(entry.since, self._loop.time())
+        entry.on_place = None
+        entry.since = max(entry.since, self._loop.time())
 
     def served_at_once(self, serve: Callable[[int], None], byte_count: int) -> bool:
         """Calls `serve(byte_count)` if no other connection is waiting. False: it has to wait for a turn."""

@@ -38,7 +38,7 @@ _HTTP_1_BEGINNINGS: Final = (b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI", b"DELE
 
 
 def recognize(beginning: bytes) -> WrongProtocol | None:
-    """What a client speaks whose first four bytes are these; None if it is not known."""
+    """Recognizes a client's protocol by its first four bytes, or returns None."""
     if beginning == b"PRI ":
         return _HTTP_2
     if beginning.startswith(b"\x16\x03"):

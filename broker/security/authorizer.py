@@ -68,7 +68,7 @@ class Authorizer:
         *,
         audited: bool = True,
     ) -> bool:
-        """Whether the client may do this.
+        """Returns whether the client may do this.
 
         :param audited: False if the client has not asked for this resource by name, for example in a list of all topics
         """
@@ -87,7 +87,9 @@ class Authorizer:
         allowed = self._known.get(question)
         if allowed is None:
             if (now_ms := self._clock.monotonic_ms()) >= self._forget_ms:
-                self._forget_ms, self._known, self._any = now_ms + KEPT_MS, {}, {}
+                self._forget_ms = now_ms + KEPT_MS
+                self._known = {}
+                self._any = {}
             allowed = self._authorization.allows(rules, *question)
             if len(name) <= _NAME_LENGTH_MAX:
                 self._known[question] = allowed
@@ -98,7 +100,10 @@ class Authorizer:
         return allowed
 
     def may_export_credentials(self, client: ClientIdentity) -> bool:
-        """Only super users may, whatever an entry says. Nobody may without an authorizer, because everybody could."""
+        """Returns True for super users only, whatever an entry says.
+
+        Nobody may without an authorizer, because everybody could.
+        """
         allowed = self.enabled and client.principal in self._authorization.super_users
         if not allowed:
             self.log_denial(Question(client.principal, client.host, Operation.ALL, ResourceType.CLUSTER, CLUSTER_NAME))
@@ -109,7 +114,7 @@ class Authorizer:
         self._trail.credentials_exported(client.principal, client.host, count)
 
     def allows_any(self, client: ClientIdentity, operation: Operation, resource_type: ResourceType) -> bool:
-        """Whether there can be a resource of this type with which the client may do this (KIP-679)."""
+        """Returns whether there can be a resource of this type with which the client may do this (KIP-679)."""
         rules = self._current_rules()
         if rules is None:
             return True
@@ -122,7 +127,10 @@ class Authorizer:
     def would_allow(
         self, client: ClientIdentity, operation: Operation, resource_type: ResourceType, name: str | None
     ) -> bool:
-        """Like `allows`, or `allows_any` without a name. The audit trail gets nothing: another client is asking."""
+        """Answers like `allows`, or like `allows_any` without a name.
+
+        The audit trail gets nothing: another client is asking.
+        """
         rules = self.rules
         if rules is None or name is None:
             return self.allows_any(client, operation, resource_type)
@@ -132,7 +140,9 @@ class Authorizer:
         """Forgets what older rules have decided."""
         rules = self.rules
         if rules is not self._rules or len(self._known) + len(self._any) >= DECISIONS_MAX:
-            self._rules, self._known, self._any = rules, {}, {}
+            self._rules = rules
+            self._known = {}
+            self._any = {}
         return rules
 
     def metadata_applied(self, image: MetadataImage) -> None:

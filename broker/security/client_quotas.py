@@ -82,11 +82,14 @@ class ClientQuotas:
         return self._pause_ms(PRODUCER_BYTE_RATE, user, client_id, size_bytes)
 
     def pause_for_fetched(self, user: str, client_id: str, size_bytes: int) -> int:
-        """The same for the response to a fetch."""
+        """Counts the response to a fetch, and returns the client's pause in milliseconds."""
         return self._pause_ms(CONSUMER_BYTE_RATE, user, client_id, size_bytes)
 
     def pause_for_time(self, user: str, client_id: str, seconds: float) -> int:
-        """The same for the time that a request has kept the event loop. 100 percent are all of it. At most 1 s."""
+        """Counts the time that a request has kept the event loop, and returns the client's pause in milliseconds.
+
+        100 percent are all of it. At most 1 s.
+        """
         return min(WINDOW_MS, self._pause_ms(REQUEST_PERCENTAGE, user, client_id, 100 * seconds))
 
     async def admit_produce(self, user: str, client_id: str, connection: Hashable, size_bytes: int) -> None:
@@ -95,15 +98,16 @@ class ClientQuotas:
         A turn lasts for a second, and for as many bytes as the quota allows in it. So the small requests that a
         connection has sent in a row need one turn together.
         """
-        found = self._limit(PRODUCER_BYTE_RATE, user, client_id)
-        if found is None:
+        quota = self._limit(PRODUCER_BYTE_RATE, user, client_id)
+        if quota is None:
             return
-        sharers, limit = found
+        sharers, limit = quota
         usage = self._usage(PRODUCER_BYTE_RATE, sharers, self._clock.monotonic_ms())
         left_bytes, ends_ms = self._produce_turns.pop((sharers, connection), (0.0, 0))
         if left_bytes < size_bytes or ends_ms <= self._clock.monotonic_ms():
             await self._wait_in_line(usage, user, client_id)
-            left_bytes, ends_ms = limit * WINDOW_MS / 1000, self._clock.monotonic_ms() + WINDOW_MS
+            left_bytes = limit * WINDOW_MS / 1000
+            ends_ms = self._clock.monotonic_ms() + WINDOW_MS
         pause_ms = self.pause_for_produced(user, client_id, size_bytes)
         now_ms = self._clock.monotonic_ms()
         paid_ms = max(usage.line_moves_ms, now_ms) + 1000 * size_bytes / (usage.limit or limit)
@@ -126,29 +130,31 @@ class ClientQuotas:
                 await asyncio.sleep(min(wait_ms, LOOK_MS) / 1000)
 
     def fetch_wait_ms(self, user: str, client_id: str, connection: Hashable) -> int:
-        """How long it is until the turn of this connection. If it must wait, it keeps its place from now on."""
-        found = self._limit(CONSUMER_BYTE_RATE, user, client_id)
+        """Returns how long it is until the turn of this connection. If it must wait, it keeps its place from now on."""
+        quota = self._limit(CONSUMER_BYTE_RATE, user, client_id)
         owed_ms = self._owed_ms(CONSUMER_BYTE_RATE, user, client_id)
-        if found is None or not owed_ms:
+        if quota is None or not owed_ms:
             return 0
         now_ms = self._clock.monotonic_ms()
-        waiting, turns_ms, over_ms = (found[0], connection), self._fetch_turns_ms, now_ms + owed_ms
+        waiting = (quota[0], connection)
+        turns_ms = self._fetch_turns_ms
+        over_ms = now_ms + owed_ms
         turn_ms = turns_ms[waiting] = min(turns_ms.get(waiting, over_ms), over_ms)
         _forget_oldest(turns_ms)
         return max(0, turn_ms - now_ms)
 
     def take_fetch_turn(self, user: str, client_id: str, connection: Hashable) -> bool:
         """Returns whether this connection may be sent records now. For more it must wait again."""
-        found = self._limit(CONSUMER_BYTE_RATE, user, client_id)
-        if found is None:
+        quota = self._limit(CONSUMER_BYTE_RATE, user, client_id)
+        if quota is None:
             return True
         if self.fetch_wait_ms(user, client_id, connection):
             return False
-        self._fetch_turns_ms.pop((found[0], connection), None)
+        self._fetch_turns_ms.pop((quota[0], connection), None)
         return True
 
     def fetch_bytes_max(self, user: str, client_id: str) -> int | None:
-        """The most that one response may have: what is allowed in ten seconds, or in one while others wait."""
+        """Returns the most that one response may have: what is allowed in ten seconds, or in one while others wait."""
         limit = self._limit(CONSUMER_BYTE_RATE, user, client_id)
         if limit is None:
             return None
@@ -156,7 +162,7 @@ class ClientQuotas:
         return int(limit[1] * windows * WINDOW_MS / 1000)
 
     def first_partition(self, user: str, client_id: str, count: int) -> int:
-        """With which of its partitions a fetch begins: with the first one, or with any while others wait.
+        """Chooses the partition with which a fetch begins: the first one, or any while others wait.
 
         One partition can use up a turn. Clients name another one first in each request, but some requests only wait for
         the turn. With any fixed order, the same partitions could come first in those again and again.
@@ -168,7 +174,8 @@ class ClientQuotas:
         (KIP-612); 0: it may stay. One that is refused does not count."""
         quotas = self._image().quotas
         if quotas is not self._connection_quotas:
-            self._connection_quotas, self._connection_rates = quotas, ConnectionRates(quotas)
+            self._connection_quotas = quotas
+            self._connection_rates = ConnectionRates(quotas)
         limit = self._connection_rates.of(host)
         if limit is None:
             return 0
@@ -181,35 +188,38 @@ class ClientQuotas:
         return pause_ms
 
     def _owed_ms(self, key: str, user: str, client_id: str) -> int:
-        """What is left of the longest pause that this client, or one that shares its quota `key`, was given."""
-        found = self._limit(key, user, client_id)
-        usage = None if found is None else self._usages.get((key, found[0]))
-        if found is None or usage is None or usage.limit != found[1]:  # a new limit forgives
+        """Returns what is left of the longest pause that this client, or one that shares its quota `key`, was given."""
+        quota = self._limit(key, user, client_id)
+        usage = None if quota is None else self._usages.get((key, quota[0]))
+        if quota is None or usage is None or usage.limit != quota[1]:  # a new limit forgives
             return 0
         return max(0, usage.paused_until_ms - self._clock.monotonic_ms())
 
     def _pause_ms(self, key: str, user: str, client_id: str, amount: float) -> int:
-        found = self._limit(key, user, client_id)
-        if found is None:
+        quota = self._limit(key, user, client_id)
+        if quota is None:
             return 0
-        sharers, limit = found
+        sharers, limit = quota
         now_ms = self._clock.monotonic_ms()
         usage = self._usage(key, sharers, now_ms)
         usage.rate.record(amount, now_ms)
         earlier_ms = usage.paused_until_ms if usage.limit == limit else 0
         if key == CONSUMER_BYTE_RATE and earlier_ms > now_ms:  # a turn during a pause makes it longer
             earlier_ms = now_ms + round(min(earlier_ms - now_ms + 1000 * amount / limit, PAUSE_MS_MAX))
-        usage.limit, usage.paused_until_ms = limit, max(earlier_ms, now_ms + usage.rate.pause_ms(limit, now_ms))
+        usage.limit = limit
+        usage.paused_until_ms = max(earlier_ms, now_ms + usage.rate.pause_ms(limit, now_ms))
         return usage.paused_until_ms - now_ms
 
     def _limit(self, key: str, user: str, client_id: str) -> _Limit | None:
         quotas = self._image().quotas
         if quotas is not self._quotas or len(self._limits) >= REMEMBERED_MAX:
-            self._quotas, self._limits = quotas, {}
+            self._quotas = quotas
+            self._limits = {}
         asked = key, user, client_id[:NAME_LENGTH_MAX]
         if asked not in self._limits:
             if (now_ms := self._clock.monotonic_ms()) >= self._tidy_ms:
-                self._tidy_ms, self._limits = now_ms + TIDY_MS, {}
+                self._tidy_ms = now_ms + TIDY_MS
+                self._limits = {}
                 self._forget_unused(now_ms)
             self._limits[asked] = quota_of_client(quotas, user, asked[2], key)
         return self._limits[asked]
@@ -225,7 +235,7 @@ class ClientQuotas:
         return usage
 
     def _forget_unused(self, now_ms: int) -> None:
-        self._usages = {each: old for each, old in self._usages.items() if not old.is_forgotten(now_ms)}
+        self._usages = {key: old for key, old in self._usages.items() if not old.is_forgotten(now_ms)}
 
 
 def _forget_oldest(turns: dict[Any, Any]) -> None:

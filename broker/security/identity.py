@@ -35,7 +35,7 @@ NOBODY: Final = ClientIdentity()
 
 
 def identify(host: str, certificate: bytes | None, rules: tuple[PrincipalRule, ...]) -> ClientIdentity:
-    """A client that has connected, and the user that its certificate names if it has shown one (KIP-371).
+    """Identifies a client that has connected, as the user that its certificate names if it has shown one (KIP-371).
 
     :raises LoginError: the certificate cannot be read, or no rule has a name for it
     """

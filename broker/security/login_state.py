@@ -62,7 +62,10 @@ class LoginState:
     )
 
     def __init__(self, mechanisms: Collection[str], lifetimes_ms: Mapping[str, int]) -> None:
-        """`lifetimes_ms` has the longest lifetime of a login by mechanism; none, or 0, means no limit."""
+        """Begins without a login.
+
+        `lifetimes_ms` has the longest lifetime of a login by mechanism; none, or 0, means no limit.
+        """
         self._mechanisms = mechanisms
         self._lifetimes_ms = lifetimes_ms
         self._state = _State.NEW
@@ -93,7 +96,7 @@ class LoginState:
         return self._state is _State.EXCHANGE and not self.is_framed
 
     def step(self, api_key: int, now_ms: int) -> LoginStep:
-        """What to do with a request for this API."""
+        """Returns what to do with a request for this API."""
         match self._state:
             case _State.LOGGED_IN:
                 return self._step_after_login(api_key, now_ms)
@@ -115,7 +118,7 @@ class LoginState:
         return LoginStep.EXPIRED if now_ms >= self._expires_ms else LoginStep.SERVE
 
     def versions_sent(self) -> None:
-        """The client has a valid answer to ApiVersions, and may not ask again before its login."""
+        """Notes that the client has a valid answer to ApiVersions, and may not ask again before its login."""
         self._state = _State.VERSIONS_KNOWN
 
     def begin(self, mechanism: str, now_ms: int, *, is_framed: bool) -> bool:
@@ -132,7 +135,9 @@ class LoginState:
         return True
 
     def finish(self, login: Login, now_ms: int) -> int:
-        """The exchange has succeeded. Returns for how many milliseconds the login is valid; 0 means without an end.
+        """Completes a login whose exchange has succeeded.
+
+        Returns for how many milliseconds the login is valid; 0 means without an end.
 
         :raises LoginError: the client was logged in as somebody else before
         """
@@ -146,5 +151,5 @@ class LoginState:
         return lifetime_ms
 
     def fail(self) -> None:
-        """Nothing more is served on this connection."""
+        """Marks the login as failed, so that nothing more is served on this connection."""
         self._state = _State.FAILED

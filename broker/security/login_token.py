@@ -48,7 +48,8 @@ class LoginTokens:
         jaas_users: Mapping[str, str] | None = None,
         listener: str = GRPC_LISTENER,
     ) -> None:
-        """
+        """Prepares to issue and check tokens.
+
         :param has_provider: whether users of an identity provider may log in
         :param jaas_users: the passwords of the users in the listener's settings, by their names
         :param listener: the only one at which the tokens are valid, since another may trust other providers
@@ -60,7 +61,10 @@ class LoginTokens:
         self._has_provider = has_provider
 
     def issue(self, user: str, expires_ms: int, *, of_provider: bool = False) -> str:
-        """:raises LoginError: the user was removed during the login, or the cluster has no secret."""
+        """Returns a token for a user who has logged in.
+
+        :raises LoginError: the user was removed during the login, or the cluster has no secret.
+        """
         keys = _PROVIDER_KEYS if of_provider else self._stored_keys(user)
         if not keys:
             raise LoginError(f"user {user!r} does not exist any more")
@@ -70,10 +74,14 @@ class LoginTokens:
         return base64.urlsafe_b64encode(self._signature(text, keys) + text).decode()
 
     def check(self, token: str, now_ms: int) -> TokenOwner:
-        """:raises LoginError: it is not valid, or not any more."""
+        """Returns the owner of a token.
+
+        :raises LoginError: it is not valid, or not any more.
+        """
         try:
             data = base64.b64decode(token[:_LENGTH_MAX].encode(), b"-_", validate=True)
-            signature, text = data[:_SIGNATURE_BYTES], data[_SIGNATURE_BYTES:]
+            signature = data[:_SIGNATURE_BYTES]
+            text = data[_SIGNATURE_BYTES:]
             number, expires_ms = _HEAD.unpack_from(text)
             user = text[_HEAD.size :].decode()
         except (binascii.Error, struct.error, ValueError):
@@ -90,9 +98,11 @@ class LoginTokens:
         return TokenOwner(user, expires_ms)
 
     def _stored_keys(self, user: str) -> bytes:
-        """Those of all mechanisms: a token must not outlive the password that somebody has found out."""
+        """Returns the user's keys of all mechanisms, because a token must not outlive a password that has leaked."""
         credentials = self._image().scram_credentials
-        keys = b"".join(credentials[user, each].stored_key for each in ScramMechanism if (user, each) in credentials)
+        keys = b"".join(
+            credentials[user, mechanism].stored_key for mechanism in ScramMechanism if (user, mechanism) in credentials
+        )
         return keys + self._jaas_users.get(user, "").encode()
 
     def _signature(self, text: bytes, stored_keys: bytes) -> bytes:

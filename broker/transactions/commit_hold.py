@@ -18,7 +18,10 @@ class CommitHold:
         return self._timer is not None
 
     def begin(self, duration_ms: int) -> None:
-        """The hold ends by itself after this time, in case the broker that has asked for it dies."""
+        """Begins to hold commits.
+
+        The hold ends by itself after this time, in case the broker that has asked for it dies.
+        """
         self.end()
         self._ended.clear()
         self._timer = asyncio.get_running_loop().call_later(duration_ms / 1000, self.end)

@@ -100,7 +100,8 @@ class TransactionConfig:
         :raises KafkaConfigurationError: they contradict one another.
         """
         given = view(cls, values)
-        replicas, min_isr = given.topic_replication_factor, given.topic_min_isr
+        replicas = given.topic_replication_factor
+        min_isr = given.topic_min_isr
         if replicas is not None and min_isr is not None and min_isr > replicas:
             raise KafkaConfigurationError(
                 f"transaction.state.log.min.isr={min_isr}: must not be more than "

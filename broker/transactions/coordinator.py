@@ -61,7 +61,7 @@ _ERRORS_FOR_LEADERS: Final = {
 
 
 def transactions_topic_config(config: TransactionConfig) -> StateTopicConfig:
-    """How the topic is created, if it is missing."""
+    """Returns how the topic is created, if it is missing."""
     configs = {
         "cleanup.policy": "compact",
         "compression.type": "producer",
@@ -95,7 +95,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         epoch_max: int = PRODUCER_EPOCH_MAX,
         timeout_factor: float = 1.0,
     ) -> None:
-        """`epoch_max` is the highest epoch of a producer id; tests choose a low one."""
+        """Creates the coordinator. `epoch_max` is the highest epoch of a producer id; tests choose a low one."""
         super().__init__(
             broker_id=broker_id,
             topic=transactions_topic_config(config),
@@ -176,7 +176,12 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
 
     def committing(self) -> Sequence[Transaction]:
         """Returns the transactions whose commit is decided, and has not reached all their partitions yet."""
-        return [each for shard in self._shards.values() for each in shard.committing.values() if each.is_committing]
+        return [
+            transaction
+            for shard in self._shards.values()
+            for transaction in shard.committing.values()
+            if transaction.is_committing
+        ]
 
     async def attend(self, session: ProducerSession) -> ErrorCode:
         """Returns when the stream has become useless: the coordinator has moved, or another producer uses the id.
@@ -201,11 +206,11 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
             raise
 
     def record_heartbeat(self, session: ProducerSession) -> None:
-        """A heartbeat has come on the stream."""
+        """Notes that a heartbeat has come on the stream."""
         session.last_heartbeat_ms = self._clock.monotonic_ms()
 
     async def _ask_with_id(self, request: Request, *, may_be_new: bool = False) -> Response:
-        """As `_ask`, with a new producer id at hand if the request may need one."""
+        """Passes a request on like `_ask`, with a new producer id at hand if the request may need one."""
         shard = self._shard_of(request.transactional_id)
         if isinstance(shard, ErrorCode):
             return refused(request, shard)
@@ -229,10 +234,13 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
     async def _ask(
         self, request: Request, *, may_be_new: bool = False, last_marker: LeaderEpoch | None = None
     ) -> Response:
-        """An answer that rests on no new record is true at the moment of the request. A deposed coordinator, which has
-        not heard of its successor, would otherwise fence a living producer, or take its commit for a repeated one.
+        """Passes a request to its transaction.
 
-        `last_marker` is what a partition's leader tells: see `VerificationRequest.coordinator_epoch`."""
+        An answer that rests on no new record is true at the moment of the request. A deposed coordinator, which has not
+        heard of its successor, would otherwise fence a living producer, or take its commit for a repeated one.
+
+        `last_marker` is what a partition's leader tells: see `VerificationRequest.coordinator_epoch`.
+        """
         transactional_id = request.transactional_id
         shard = self._shard_of(transactional_id)
         if isinstance(shard, ErrorCode):
@@ -240,7 +248,8 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         has_room = self._context.id_count < self._config.max_ids
         if transactional_id in shard.entries or (may_be_new and has_room):
             entry = shard.entry_of(transactional_id)
-            transaction, end_offset = entry.machine, entry.last_end_offset
+            transaction = entry.machine
+            end_offset = entry.last_end_offset
             result = await shard.ask(
                 entry,
                 transaction,
@@ -284,7 +293,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         return errors
 
     def _with_topic_id(self, partition: TransactionPartition) -> TransactionPartition | None:
-        """None if there is no such partition, or if its topic is not the one that the sender means."""
+        """Returns None if there is no such partition, or if its topic is not the one that the sender means."""
         topic = self._image.topics.get(partition.topic)
         if topic is None or not 0 <= partition.partition < len(topic.partitions):
             return None
@@ -337,8 +346,9 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
     # --- for operators ---
 
     async def describe(self, transactional_ids: Sequence[str]) -> Sequence[TransactionDescription]:
-        """One description for each id, with an error if there is none."""
-        time_slice, described = TimeSlice(), list[TransactionDescription]()
+        """Returns one description for each id, with an error if there is none."""
+        time_slice = TimeSlice()
+        described = list[TransactionDescription]()
         for transactional_id in transactional_ids:
             described.append(await self._describe(transactional_id))
             await time_slice.pause()
@@ -356,7 +366,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         return description if not error else TransactionDescription(transactional_id, error_of_append(error))
 
     async def list(self, wanted: TransactionFilter) -> TransactionList:
-        """All transactional ids that this broker coordinates and that pass the filter.
+        """Returns all transactional ids that this broker coordinates and that pass the filter.
 
         COORDINATOR_LOAD_IN_PROGRESS while some of them are loaded.
         """
@@ -365,9 +375,11 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         shards = tuple(self._shards.values())
         if any(shard.state is ShardState.LOADING for shard in shards):
             return TransactionList(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-        time_slice, found = TimeSlice(), list[TransactionDescription]()
+        time_slice = TimeSlice()
+        descriptions = list[TransactionDescription]()
         for shard in shards:
-            of_shard, end_offset = list[TransactionDescription](), 0
+            of_shard = list[TransactionDescription]()
+            end_offset = 0
             for entry in tuple(shard.entries.values()):
                 description = entry.machine.described()
                 if description is not None and self._passes(description, wanted):
@@ -376,14 +388,14 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
                 await time_slice.pause()
             error = await shard.committed_through(end_offset)
             if error is ErrorCode.NONE:
-                found += of_shard
+                descriptions += of_shard
             elif error is not ErrorCode.NOT_COORDINATOR:  # another broker lists what has moved
                 return TransactionList(error_of_append(error))
         if wanted.matching is not None:
-            names = wanted.matching(description.transactional_id for description in found)
-            found = [description for description in found if description.transactional_id in names]
+            names = wanted.matching(description.transactional_id for description in descriptions)
+            descriptions = [description for description in descriptions if description.transactional_id in names]
         unknown = tuple(state for state in wanted.states if state not in STATE_TITLES)
-        return TransactionList(ErrorCode.NONE, tuple(found), unknown)
+        return TransactionList(ErrorCode.NONE, tuple(descriptions), unknown)
 
     def _passes(self, description: TransactionDescription, wanted: TransactionFilter) -> bool:
         if wanted.states and description.state not in wanted.states:
@@ -397,5 +409,5 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
 
 
 def _is_yes(result: Response) -> bool:
-    """True if all partitions belong to the transaction."""
+    """Returns True if all partitions belong to the transaction."""
     return isinstance(result, tuple) and all(error is ErrorCode.NONE for error in result)

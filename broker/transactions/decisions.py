@@ -66,7 +66,7 @@ class Decision(NamedTuple):
 
 
 def refused(request: Request, error: ErrorCode) -> Response:
-    """The answer that says nothing but this error."""
+    """Returns the answer that says nothing but this error."""
     if isinstance(request, AddPartitionsRequest):
         return (error,) * len(request.partitions)
     return ProducerResult(error)
@@ -123,7 +123,7 @@ def _init_producer_id(
 
 
 def _raised(metadata: TransactionMetadata, context: TransactionContext) -> ProducerIdAndEpoch | None:
-    """What the next producer gets; None if that is a new producer id, and there is none."""
+    """Returns the id and epoch of the next producer; None if it needs a new producer id, and there is none."""
     if metadata.producer_epoch + 1 < context.epoch_max and not metadata.may_lack_epochs:
         return ProducerIdAndEpoch(metadata.producer_id, ProducerEpoch(metadata.producer_epoch + 1))
     producer_id = context.take_producer_id()
@@ -159,7 +159,8 @@ def _add_partitions(
         request = replace(request, partitions=meant, client_version=metadata.protocol)
         belong = all(_has(metadata, partition) for partition in meant)
     if not belong:
-        now_ms, is_open = context.wall_ms(), metadata.state is TransactionState.ONGOING
+        now_ms = context.wall_ms()
+        is_open = metadata.state is TransactionState.ONGOING
         metadata = replace(
             metadata,
             state=TransactionState.ONGOING,
@@ -174,12 +175,12 @@ def _add_partitions(
 
 
 def _has(metadata: TransactionMetadata, partition: TransactionPartition) -> bool:
-    """Topics in records of Apache Kafka have no id."""
+    """Returns True if the partition belongs to the transaction. Topics in records of Apache Kafka have no id."""
     return partition in metadata.partitions or partition._replace(topic_id=None) in metadata.partitions
 
 
 def _mismatch(sender: ProducerIdAndEpoch, metadata: TransactionMetadata) -> ErrorCode:
-    """Why the coordinator does not serve this producer (any more)."""
+    """Returns why the coordinator does not serve this producer (any more)."""
     known = {metadata.producer_id, metadata.current.producer_id}
     if metadata.former is not None:
         known.add(metadata.former.producer_id)
@@ -190,7 +191,8 @@ def _mismatch(sender: ProducerIdAndEpoch, metadata: TransactionMetadata) -> Erro
 
 
 def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context: TransactionContext) -> Decision:
-    sender, state = ProducerIdAndEpoch(request.producer_id, request.producer_epoch), metadata.state
+    sender = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
+    state = metadata.state
     bumps = request.client_version >= EPOCH_BUMPS
     # With protocol 2, an epoch has one transaction, so the request can mean no other. Flink's sink repeats it with
     # protocol 1: after a crash, it commits again what it had prepared.
@@ -215,7 +217,7 @@ def _end(request: EndTransactionRequest, metadata: TransactionMetadata, context:
 
 
 def _end_again(request: EndTransactionRequest, metadata: TransactionMetadata, context: TransactionContext) -> Decision:
-    """The client has not heard that its transaction is ended: by an earlier request, or by its time-out."""
+    """Answers a client that has not heard that an earlier request or the time-out has ended its transaction."""
     if request.commits != metadata.state.is_commit:
         error = ErrorCode.TRANSACTION_ABORTABLE if metadata.timed_out else ErrorCode.INVALID_TXN_STATE
         return Decision(metadata, ProducerResult(error))
@@ -230,8 +232,10 @@ def abort(
     former: ProducerIdAndEpoch | None,
     timed_out: bool = False,
 ) -> TransactionMetadata:
-    """The coordinator itself ends an open transaction. With `former`, that producer may go on afterwards; without it,
-    it is fenced."""
+    """Returns the state in which the coordinator itself aborts an open transaction.
+
+    With `former`, that producer may go on afterwards; without it, it is fenced.
+    """
     ended = _ended(metadata, context, commits=False, bumps=True, former=former, needs_next_id=False)
     assert ended is not None
     return replace(ended, timed_out=timed_out)
@@ -246,9 +250,12 @@ def _ended(
     former: ProducerIdAndEpoch | None,
     needs_next_id: bool = True,
 ) -> TransactionMetadata | None:
-    """The Prepare state that follows. None if the epochs are used up and there is no new producer id, unless that can
-    wait until the completion."""
-    epoch, next_producer_id = metadata.producer_epoch, None
+    """Returns the Prepare state that follows.
+
+    None if the epochs are used up and there is no new producer id, unless that can wait until the completion.
+    """
+    epoch = metadata.producer_epoch
+    next_producer_id = None
     if bumps:
         # An abort with the highest epoch also ends what the lost epochs have left open. A commit must not do that.
         skips = metadata.may_lack_epochs and not commits
@@ -273,7 +280,10 @@ def _ended(
 
 
 def complete(metadata: TransactionMetadata, context: TransactionContext) -> TransactionMetadata | None:
-    """Every partition has its marker. None if the epochs are used up and there is no new producer id yet."""
+    """Completes a transaction of which every partition has its marker.
+
+    None if the epochs are used up and there is no new producer id yet.
+    """
     producer = metadata.current
     if producer.producer_epoch >= context.epoch_max:
         producer_id = context.take_producer_id()
@@ -284,7 +294,7 @@ def complete(metadata: TransactionMetadata, context: TransactionContext) -> Tran
 
 
 def completed(metadata: TransactionMetadata, producer: ProducerIdAndEpoch, now_ms: int) -> TransactionMetadata:
-    """The Complete state that follows; `producer` is what the client must come with from now on."""
+    """Returns the Complete state that follows; `producer` is what the client must come with from now on."""
     commits = metadata.state is TransactionState.PREPARE_COMMIT
     return replace(
         metadata,

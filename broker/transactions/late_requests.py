@@ -37,19 +37,22 @@ class LateRequests:
     """Tells which requests for one transactional id may be late. Times are monotonic."""
 
     def __init__(self, producer: ProducerIdAndEpoch, connection: ClientConnection | None, now_ms: int) -> None:
-        """`producer` has just ended a transaction over `connection`, and keeps its epoch. The connection is None if
-        another broker was the coordinator."""
+        """Begins to track requests.
+
+        `producer` has just ended a transaction over `connection`, and keeps its epoch. The connection is None if
+        another broker was the coordinator.
+        """
         self.producer = producer
         self.turned(connection, now_ms)
 
     def turned(self, connection: ClientConnection | None, now_ms: int) -> None:
-        """The next transaction has begun or ended."""
+        """Notes that the next transaction has begun or ended."""
         self._since_ms = now_ms
         self._trusted = set() if connection is None else {connection.connection_id}
         self._asked_again: set[tuple[int, _Kind]] = set()
 
     def holds_back(self, request: AddPartitionsRequest | EndTransactionRequest) -> bool:
-        """True if the request may be late, and must be sent again before it counts."""
+        """Returns True if the request may be late, and must be sent again before it counts."""
         connection = request.connection
         if connection is None or connection.opened_ms > self._since_ms or connection.connection_id in self._trusted:
             return False

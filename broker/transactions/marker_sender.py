@@ -94,7 +94,7 @@ class _Delivery:
         self._forget()
 
     def end(self, error: ErrorCode) -> None:
-        """Every partition is settled, or the coordinator is fenced."""
+        """Ends the delivery, because every partition is settled or the coordinator is fenced."""
         self._forget()
         asyncio.get_running_loop().call_soon(self._tell, error)
 
@@ -112,7 +112,7 @@ class LeaderMarkerSender:
     """Implements `MarkerSender`. Lives on one event loop; `close` ends every delivery silently."""
 
     def __init__(self, broker_id: BrokerId, writer: MarkerWriter, peers: Peers) -> None:
-        """`writer` serves the partitions that this broker leads itself."""
+        """Creates the sender. `writer` serves the partitions that this broker leads itself."""
         self._broker_id = broker_id
         self._writer = writer
         self._peers = peers
@@ -132,17 +132,17 @@ class LeaderMarkerSender:
         partitions: Sequence[TransactionPartition],
         done: Callable[[ErrorCode], None],
     ) -> _Delivery:
-        """See `MarkerSender`."""
+        """Sends a marker to each partition; see `MarkerSender`."""
         delivery = _Delivery(transactional_id, marker, transaction_version, partitions, done, self._ended)
         self._deliveries[delivery] = None
         if not delivery.open:
             delivery.end(ErrorCode.NONE)
-        for each in tuple(delivery.open):
-            self._place(each)
+        for pending in tuple(delivery.open):
+            self._place(pending)
         return delivery
 
     def tell_added(self, added: AddedPartition, partitions: Sequence[TransactionPartition]) -> None:
-        """See `MarkerSender`."""
+        """Tells the leaders of partitions that these were added to a transaction; see `MarkerSender`."""
         by_leader: dict[BrokerId, list[TransactionPartition]] = {}
         for partition in partitions:
             leader = self._leader_of(partition)
@@ -158,15 +158,18 @@ class LeaderMarkerSender:
         self._deliveries.pop(delivery, None)
 
     def metadata_changed(self, image: MetadataImage) -> None:
-        """Call this before the coordinator acts on the same image, as it may know topics that are new in it."""
+        """Follows changed leaders and deleted topics.
+
+        Call this before the coordinator acts on the same image, as it may know topics that are new in it.
+        """
         before, self._image = self._image, image
         if before.topics is image.topics:
             return
         self._slow = {partition for partition in self._slow if not self._is_deleted(partition)}
         for delivery in tuple(self._deliveries):
-            for each in tuple(delivery.open):
-                if self._is_deleted(each.partition) or self._leader_of(each.partition) != each.sent_to:
-                    self._place(each)
+            for pending in tuple(delivery.open):
+                if self._is_deleted(pending.partition) or self._leader_of(pending.partition) != pending.sent_to:
+                    self._place(pending)
 
     def close(self) -> None:
         """Sends nothing any more."""
@@ -176,7 +179,7 @@ class LeaderMarkerSender:
             request.cancel()
 
     def _is_deleted(self, partition: TransactionPartition) -> bool:
-        """True only if the topic is gone. A partition that is merely unknown may be new."""
+        """Returns True only if the topic is gone. A partition that is merely unknown may be new."""
         if partition.topic_id is not None:
             return partition.topic_id not in self._image.topic_names
         topic = self._image.topics.get(partition.topic)
@@ -250,7 +253,8 @@ class LeaderMarkerSender:
     def _is_open_after(self, attempt: _Attempt, error: ErrorCode) -> bool:
         """Acts on the answer. Returns True if the marker must be sent again."""
         marker = attempt.marker
-        delivery, partition = marker.delivery, marker.partition
+        delivery = marker.delivery
+        partition = marker.partition
         if error in (ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH):
             if delivery.names_leaderships and attempt.leader != marker.sent_to:
                 return False  # the request to the next leader is still on its way, or comes with the metadata

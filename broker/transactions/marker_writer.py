@@ -46,7 +46,7 @@ class EndedTransaction(NamedTuple):
     leader_epochs: Sequence[LeaderEpoch | None] = ()
 
     def targets(self) -> Iterator[tuple[TransactionPartition, LeaderEpoch | None]]:
-        """Each partition with its leader epoch."""
+        """Returns each partition with its leader epoch."""
         return zip(self.partitions, self.leader_epochs or [None] * len(self.partitions), strict=True)
 
 
@@ -65,7 +65,9 @@ class MarkerWriter:
         self._timeouts = GrowingTimeouts()
 
     async def write(self, transactions: Sequence[EndedTransaction]) -> list[ErrorCode]:
-        """One error for each partition of each transaction, in this order. NONE: all replicas in sync have the marker.
+        """Writes the markers, and returns one error for each partition of each transaction, in this order.
+
+        NONE: all replicas in sync have the marker.
 
         A marker that is there already is written again without harm. UNKNOWN_LEADER_EPOCH: this broker has not heard of
         the coordinator epoch. INVALID_REQUEST: the marker names no producer.
@@ -82,12 +84,15 @@ class MarkerWriter:
         return await asyncio.gather(*writes)
 
     def added(self, added: AddedPartition, partitions: Iterable[TransactionPartition]) -> None:
-        """These partitions belong to a transaction now, so that batches of its producer may be appended."""
+        """Notes that these partitions belong to a transaction now, so that batches of its producer may be appended."""
         for topic, number, topic_id in partitions:
             self._appender.partition_added(TopicPartition(topic, number), topic_id, added)
 
     def _refusal(self, marker: TransactionMarker, partition: TransactionPartition, epoch_max: LeaderEpoch) -> ErrorCode:
-        """Why the marker must not be written; NONE if it may be. A copied log has the epochs of another cluster."""
+        """Returns why the marker must not be written; NONE if it may be.
+
+        A copied log has the epochs of another cluster.
+        """
         if marker.producer_id < 0:
             return ErrorCode.INVALID_REQUEST
         if marker.coordinator_epoch <= epoch_max:
@@ -100,7 +105,8 @@ class MarkerWriter:
     def _write(
         self, transaction: EndedTransaction, partition: TransactionPartition, leader_epoch: LeaderEpoch | None
     ) -> Awaitable[ErrorCode]:
-        marker, version = transaction.marker, transaction.transaction_version
+        marker = transaction.marker
+        version = transaction.transaction_version
         if partition.topic == OFFSETS_TOPIC:
             return self._end_group_transaction(partition.partition, marker, version, leader_epoch)
         name = TopicPartition(partition.topic, partition.partition)
@@ -117,7 +123,10 @@ async def _refused(error: ErrorCode) -> ErrorCode:
 
 
 def _coordinator_epoch_max(image: MetadataImage) -> LeaderEpoch:
-    """The highest epoch that a coordinator may have. If the topic was deleted, its epochs were below those of new ones,
-    and operators can still end what it has left open."""
+    """Returns the highest epoch that a coordinator may have.
+
+    If the topic was deleted, its epochs were below those of new ones, and operators can still end what it has left
+    open.
+    """
     topic = image.topics.get(TRANSACTIONS_TOPIC)
-    return image.first_leader_epoch if topic is None else max(each.leader_epoch for each in topic.partitions)
+    return image.first_leader_epoch if topic is None else max(partition.leader_epoch for partition in topic.partitions)

@@ -65,7 +65,10 @@ class GrpcPeers:
             transactional_id=question.transactional_id,
             producer_id=question.producer_id,
             producer_epoch=question.producer_epoch,
-            partitions=[TopicPartitionReference(topic=each.topic, partition=each.partition) for each in partitions],
+            partitions=[
+                TopicPartitionReference(topic=partition.topic, partition=partition.partition)
+                for partition in partitions
+            ],
             adds=question.adds,
             topic_ids=[b"" if topic_id is None else topic_id.bytes for topic_id in question.topic_ids],
             coordinator_epoch=question.coordinator_epoch,
@@ -76,7 +79,7 @@ class GrpcPeers:
         self, broker_id: BrokerId, transactions: Sequence[EndedTransaction], timeout_ms: int
     ) -> Sequence[ErrorCode]:
         request = WriteMarkersRequest(transactions=map(_message, transactions))
-        count = sum(len(each.partitions) for each in transactions)
+        count = sum(len(transaction.partitions) for transaction in transactions)
         return await self._ask(broker_id, ForwardedRequest(write_markers=request), count, timeout_ms)
 
     def tell_added(
@@ -111,7 +114,7 @@ def _message(transaction: EndedTransaction) -> TransactionEnd:
         commits=marker.commits,
         transaction_version=transaction.transaction_version,
         decision=marker.decision,
-        partitions=[_marked(each, leader_epoch) for each, leader_epoch in transaction.targets()],
+        partitions=[_marked(partition, leader_epoch) for partition, leader_epoch in transaction.targets()],
     )
 
 

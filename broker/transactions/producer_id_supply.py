@@ -27,7 +27,7 @@ class ProducerIdSupply:
         self._is_wanted = asyncio.Event()
 
     def take(self) -> ProducerId | None:
-        """An id; None if there is none, but there will be soon."""
+        """Returns an id; None if there is none, but there will be soon."""
         if self._ids:
             return self._ids.pop()
         self._is_wanted.set()

@@ -31,7 +31,10 @@ class ProducerSession:
     last_heartbeat_ms: int  # the last heartbeat
 
     def forget_heartbeats(self) -> None:
-        """Call it when the broker ends a stream. That says nothing about the process, so it aborts nothing."""
+        """Makes the producer count as silent.
+
+        Call it when the broker ends a stream. That says nothing about the process, so it aborts nothing.
+        """
         self.last_heartbeat_ms -= SILENCE_MS
 
 
@@ -49,7 +52,7 @@ class Liveness:
         return self._session is not None
 
     def connected(self, session: ProducerSession) -> None:
-        """The latest stream counts, even if an earlier one is still open."""
+        """Notes a new stream. The latest stream counts, even if an earlier one is still open."""
         self._session = session
         self._broken_ms = None
 
@@ -59,5 +62,7 @@ class Liveness:
             self._broken_ms = now_ms if now_ms - session.last_heartbeat_ms < SILENCE_MS else None
 
     def ends_ms(self, opened_ms: int, grace_ms: int) -> int | None:
-        """When to abort a transaction that was opened at this time; None if the process is not known to be gone."""
+        """Returns when to abort a transaction that was opened at this time; None if the process is not known to be
+        gone.
+        """
         return None if self._broken_ms is None else max(self._broken_ms, opened_ms) + grace_ms

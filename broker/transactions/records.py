@@ -48,7 +48,7 @@ _RESERVED: Final = tagged(_TAG_RESERVED, bytes(21))
 
 
 def transaction_record(transactional_id: str, metadata: TransactionMetadata | None) -> StateRecord:
-    """The record that says what is known of the id; with None the tombstone that removes it."""
+    """Returns the record that says what is known of the id; with None the tombstone that removes it."""
     key = WireWriter()
     key.int16(_KEY_VERSION)
     key.string(transactional_id)
@@ -80,8 +80,9 @@ def _write_partitions(writer: WireWriter, metadata: TransactionMetadata) -> None
 
 
 def _tags(metadata: TransactionMetadata) -> list[bytes]:
-    """Those that differ from their defaults, in the order of their tags."""
-    former, tags = metadata.former, []
+    """Returns the tagged fields that differ from their defaults, in the order of their tags."""
+    former = metadata.former
+    tags = []
     if former is not None:
         tags.append(tagged(_TAG_PREVIOUS_PRODUCER_ID, _INT64.pack(former.producer_id)))
     if metadata.next_producer_id is not None:
@@ -103,7 +104,7 @@ def _tags(metadata: TransactionMetadata) -> list[bytes]:
 
 
 def parse_transactional_id(key: bytes) -> str | None:
-    """The id in a key; None if the key is of a newer version.
+    """Returns the id in a key; None if the key is of a newer version.
 
     :raises WireError: the bytes are not such a key.
     """
@@ -112,7 +113,7 @@ def parse_transactional_id(key: bytes) -> str | None:
 
 
 def parse_metadata(value: bytes) -> TransactionMetadata | None:
-    """A value; None if it is of a newer version.
+    """Parses a value, or returns None if it is of a newer version.
 
     :raises WireError: the bytes are not what the version says.
     """
@@ -124,13 +125,15 @@ def parse_metadata(value: bytes) -> TransactionMetadata | None:
         raise WireError(f"a value of version {version}")
     reader.flexible = version == _VALUE_VERSION
     producer = ProducerIdAndEpoch(ProducerId(reader.int64()), ProducerEpoch(reader.int16()))
-    timeout_ms, number = reader.int32(), reader.int8()
+    timeout_ms = reader.int32()
+    number = reader.int8()
     try:
         state = TransactionState(number)
     except ValueError:
         raise WireError(f"state {number} of a transaction") from None
     partitions = _read_partitions(reader)
-    updated_ms, started_ms = reader.int64(), reader.int64()
+    updated_ms = reader.int64()
+    started_ms = reader.int64()
     tags = reader.tagged_fields()
     next_producer_id = _number(tags, _TAG_NEXT_PRODUCER_ID, _INT64)
     return TransactionMetadata(
@@ -151,7 +154,8 @@ def parse_metadata(value: bytes) -> TransactionMetadata | None:
 def _read_partitions(reader: WireReader) -> frozenset[TransactionPartition]:
     partitions: set[TransactionPartition] = set()
     for _ in range(max(reader.nullable_count(), 0)):
-        topic, numbers = reader.string(), reader.int32_array()
+        topic = reader.string()
+        numbers = reader.int32_array()
         data = reader.tagged_fields().get(_TAG_TOPIC_ID)
         if data is not None and len(data) != 16:
             raise WireError(f"a topic id of {len(data)} bytes")

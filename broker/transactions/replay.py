@@ -22,7 +22,10 @@ class TransactionReplay(Replay):
     """
 
     def __init__(self, name: str, lossy_leader_epoch: int = 0) -> None:
-        """`name` is that of the partition, for log lines. For `lossy_leader_epoch`, see `PartitionImage`."""
+        """Begins a replay.
+
+        `name` is that of the partition, for log lines. For `lossy_leader_epoch`, see `PartitionImage`.
+        """
         self._name = name
         self._lossy_leader_epoch = lossy_leader_epoch
         self._last: dict[bytes, LogRecord] = {}

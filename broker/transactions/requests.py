@@ -112,7 +112,7 @@ class MarkerDelivery(Protocol):
     """Markers that are on their way."""
 
     def cancel(self) -> None:
-        """Nobody waits for them any more: the coordinator has lost its leadership."""
+        """Stops sending the markers, because the coordinator has lost its leadership."""
 
 
 class MarkerSender(Protocol):

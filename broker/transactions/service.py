@@ -54,7 +54,7 @@ class TransactionService:
             transactional_id=request.transactional_id,
             producer_id=ProducerId(request.producer_id),
             producer_epoch=ProducerEpoch(request.producer_epoch),
-            partitions=[TopicPartition(each.topic, each.partition) for each in request.partitions],
+            partitions=[TopicPartition(partition.topic, partition.partition) for partition in request.partitions],
             adds=request.adds,
             topic_ids=tuple(map(optional_topic_id, request.topic_ids)),
             coordinator_epoch=LeaderEpoch(request.coordinator_epoch) if request.HasField("coordinator_epoch") else None,
@@ -63,8 +63,8 @@ class TransactionService:
 
     async def _write(self, forwarded: ForwardedRequest, _: Held) -> ForwardedResponse:
         ends = forwarded.write_markers.transactions
-        self._validate(sum(len(each.partitions) for each in ends), [each.producer_epoch for each in ends])
-        return ForwardedResponse(error_codes=await self._writer.write([_ended(each) for each in ends]))
+        self._validate(sum(len(end.partitions) for end in ends), [end.producer_epoch for end in ends])
+        return ForwardedResponse(error_codes=await self._writer.write([_ended(end) for end in ends]))
 
     async def _added(self, forwarded: ForwardedRequest, _: Held) -> ForwardedResponse:
         message = forwarded.partitions_added
@@ -79,7 +79,10 @@ class TransactionService:
         return ForwardedResponse()
 
     def _validate(self, partition_count: int, producer_epochs: Sequence[int]) -> None:
-        """:raises KafkaError: this broker is stopping, or no broker would send such a request."""
+        """Checks a forwarded request.
+
+        :raises KafkaError: this broker is stopping, or no broker would send such a request.
+        """
         if self._is_closed:
             raise BrokerNotAvailableError("the broker is stopping")
         if partition_count > PARTITIONS_PER_REQUEST_MAX:
@@ -104,5 +107,8 @@ def _ended(message: TransactionEnd) -> EndedTransaction:
         ),
         message.transaction_version,
         list(map(_partition, message.partitions)),
-        [LeaderEpoch(each.leader_epoch) if each.HasField("leader_epoch") else None for each in message.partitions],
+        [
+            LeaderEpoch(partition.leader_epoch) if partition.HasField("leader_epoch") else None
+            for partition in message.partitions
+        ],
     )

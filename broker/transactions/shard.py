@@ -49,14 +49,17 @@ class TransactionShard(Shard[Transaction]):
         return TransactionReplay(str(self), self._lossy_epoch)
 
     def take_over(self, replay: TransactionReplay) -> Iterator[None]:
-        """The first tick of each transaction in a Prepare state, which comes at once, sends its markers."""
+        """Adds the loaded transactions to the shard.
+
+        The first tick of each transaction in a Prepare state, which comes at once, sends its markers.
+        """
         for transactional_id, metadata in replay.found.items():
             now_ms = self.clock.monotonic_ms()
             self.add(transactional_id, Transaction(transactional_id, self.context.transactions, now_ms, metadata))
             yield
 
     def entry_of(self, transactional_id: str) -> TransactionEntry:
-        """The entry of the id, made if need be."""
+        """Returns the entry of the id, made if need be."""
         entry = self.entries.get(transactional_id)
         if entry is not None:
             return entry
@@ -124,7 +127,7 @@ class TransactionShard(Shard[Transaction]):
 
 
 def _number_of_decision(entry: TransactionEntry) -> int:
-    """For `TransactionMarker.decision`: the end of the last batch of the transactional id, which has the decision.
+    """Returns `TransactionMarker.decision`: the end of the transactional id's last batch, which has the decision.
 
     One that this coordinator has found in the log gets 1. All of its own are behind that, and have higher numbers.
     """

@@ -118,7 +118,10 @@ class Transaction:
         now_ms: int,
         metadata: TransactionMetadata | None = None,
     ) -> None:
-        """`metadata` are those in the log, which every replica in sync has; None for a new id."""
+        """Creates the state of one transactional id.
+
+        `metadata` are those in the log, which every replica in sync has; None for a new id.
+        """
         self.transactional_id = transactional_id
         self.metadata = metadata  # as in the leader's log
         self.client_id = ""  # of the last client that began to use the id; "" if this coordinator has not heard of it
@@ -147,7 +150,8 @@ class Transaction:
             self._opened_ms = now_ms - min(max(passed_ms, 0), metadata.timeout_ms)
             unused_ms = context.wall_ms() - metadata.updated_ms if context.is_clock_confirmed() else 0
             unused_ms = min(max(unused_ms, 0), context.expiration_ms)
-            self._used_ms, self._unused_days = now_ms - unused_ms, unused_ms // CROWDED_EXPIRATION_MS
+            self._used_ms = now_ms - unused_ms
+            self._unused_days = unused_ms // CROWDED_EXPIRATION_MS
 
     @property
     def is_gone(self) -> bool:
@@ -156,7 +160,7 @@ class Transaction:
         return self.metadata is None and is_settled and not self._waiting
 
     def described(self) -> TransactionDescription | None:
-        """None if nothing is in the log."""
+        """Describes the transaction, or returns None if nothing is in the log."""
         metadata = self.metadata
         if metadata is None:
             return None
@@ -205,7 +209,10 @@ class Transaction:
         return self._has_all_markers and not self._waiting
 
     def connect(self, session: ProducerSession, ticket: Ticket) -> Effects:
-        """A producer has opened a stream. It is answered if it does not use this id, or no longer does."""
+        """Takes up a stream that a producer has opened.
+
+        It is answered if it does not use this id, or no longer does.
+        """
         metadata = self.metadata
         if metadata is None or session.producer not in (metadata.current, metadata.former):
             return [Reply(ticket, ErrorCode.PRODUCER_FENCED)]
@@ -214,7 +221,7 @@ class Transaction:
         return []
 
     def disconnect(self, session: ProducerSession, now_ms: int) -> None:
-        """The stream has broken."""
+        """Notes that a producer's stream has broken."""
         if self._liveness is not None:
             self._liveness.disconnected(session, now_ms)
 
@@ -248,14 +255,15 @@ class Transaction:
         return self._response(results)
 
     def _note_times(self, before: TransactionMetadata | None, after: TransactionMetadata | None, now_ms: int) -> None:
-        self._used_ms, self._unused_days = now_ms, 0
+        self._used_ms = now_ms
+        self._unused_days = 0
         was_open = before is not None and before.state is TransactionState.ONGOING
         if not was_open and after is not None and after.state is TransactionState.ONGOING:
             self._opened_ms = now_ms
             self._is_time_out_logged = False
 
     def _may_be_late(self, request: Request, metadata: TransactionMetadata | None, now_ms: int) -> bool:
-        """True if the request must have no effect now, because it may belong to an earlier transaction."""
+        """Returns True if the request must have no effect now, because it may belong to an earlier transaction."""
         if isinstance(request, InitProducerIdRequest):  # it would fence the producer that has sent it
             origin = request.connection or request.attempt
             if request.producer_id is not None or origin is None:
@@ -274,7 +282,7 @@ class Transaction:
         """Remembers over which connection a transaction has begun or ended, if the next one has the same epoch."""
         if before is None or after is None or before.current != after.current:
             return
-        was_open, is_open = (each.state is TransactionState.ONGOING for each in (before, after))
+        was_open, is_open = (metadata.state is TransactionState.ONGOING for metadata in (before, after))
         if was_open is is_open or isinstance(request, InitProducerIdRequest):
             return
         late = self._late_requests
@@ -285,7 +293,8 @@ class Transaction:
 
     def _note_client(self, request: Request, result: Response) -> None:
         if isinstance(request, InitProducerIdRequest) and isinstance(result, ProducerResult) and not result.error:
-            self.client_id, self.client_host = request.client_id, request.client_host
+            self.client_id = request.client_id
+            self.client_host = request.client_host
             if request.producer_id is None:
                 self._liveness = None  # another process uses the id now
 
@@ -316,7 +325,8 @@ class Transaction:
         write.in_log = True
         self.metadata = write.metadata
         self._is_entering_log = False
-        self._last_token, self._outcome = token, _Outcome.PENDING
+        self._last_token = token
+        self._outcome = _Outcome.PENDING
         if write.completes:
             self._progress = _Progress.TO_SEND
 
@@ -330,17 +340,21 @@ class Transaction:
         return [*(Reply(ticket, result) for ticket, _, result in write.responses), *self._go_on(now_ms)]
 
     def _note_added(self, request: Request, result: Response) -> None:
-        """With protocol 2, it is the leaders that add partitions."""
+        """Remembers the partitions that a client has added, for `take_added`.
+
+        With protocol 2, it is the leaders that add partitions.
+        """
         if not isinstance(request, AddPartitionsRequest) or request.client_version >= EPOCH_BUMPS:
             return
         if not request.verify_only and result == refused(request, ErrorCode.NONE):
             self._added.update(dict.fromkeys(request.partitions))
 
     def take_added(self) -> tuple[ProducerIdAndEpoch, Sequence[TransactionPartition]] | None:
-        """Partitions that the client has just added to its transaction, once: their leaders will soon have to know."""
+        """Returns the partitions that the client has just added, once, so that their leaders can be told."""
         if not self._added:
             return None
-        added, self._added = tuple(self._added), {}
+        added = tuple(self._added)
+        self._added = {}
         is_open = self.metadata is not None and self.metadata.state is TransactionState.ONGOING
         return (self.metadata.current, added) if self.metadata is not None and is_open else None
 
@@ -351,7 +365,7 @@ class Transaction:
         self._retry_at_ms = now_ms + _RETRY_MS
         if not write.in_log:
             self._is_entering_log = False
-            refusals += [Reply(each.ticket, refused(each.request, client_error)) for each in self._waiting]
+            refusals += [Reply(waiter.ticket, refused(waiter.request, client_error)) for waiter in self._waiting]
             self._waiting.clear()
         elif token == self._last_token:
             self._outcome = _Outcome.UNKNOWN
@@ -360,7 +374,9 @@ class Transaction:
     # --- the end of a transaction ---
 
     def take_markers(self) -> Markers | None:
-        """The markers that must be sent now, once; `markers_written` must be called when every partition has them."""
+        """Returns the markers that must be sent now, once; `markers_written` must be called when every partition has
+        them.
+        """
         metadata = self.metadata
         if metadata is None or self._progress is not _Progress.DUE:
             return None
@@ -373,7 +389,7 @@ class Transaction:
         )
 
     def markers_written(self, error: ErrorCode, now_ms: int) -> Effects:
-        """With an error, they are sent again later."""
+        """Takes up the outcome of sending the markers. With an error, they are sent again later."""
         if error is ErrorCode.NONE:
             self._progress = _Progress.WRITTEN
             self._complete_at_ms = (now_ms // COMPLETION_SLOT_MS + 2) * COMPLETION_SLOT_MS
@@ -405,7 +421,8 @@ class Transaction:
             self._retry_at_ms = now_ms + _RETRY_MS
             return []
         # Repeated ends of protocol 1 come first: after other requests they would end the next transaction.
-        waiting, self._waiting = sorted(self._waiting, key=_may_open_next), []
+        waiting = sorted(self._waiting, key=_may_open_next)
+        self._waiting = []
         return self._decide(waiting, now_ms, after)
 
     # --- time ---
@@ -418,7 +435,7 @@ class Transaction:
         return min(deadlines, default=None)
 
     def _next_step_ms(self) -> int | None:
-        """When this machine must do something by itself; None if it waits for something else than time."""
+        """Returns when this machine must do something by itself; None if it waits for something else than time."""
         metadata = self.metadata
         if self._is_entering_log:
             return None
@@ -435,7 +452,7 @@ class Transaction:
         return max(self._retry_at_ms, self._complete_at_ms) if self._is_put_off else self._retry_at_ms
 
     def _ends_ms(self, metadata: TransactionMetadata) -> int:
-        """When the open transaction is aborted: at its time-out, or soon after its producer is gone."""
+        """Returns when the open transaction is aborted: at its time-out, or soon after its producer is gone."""
         ends_ms = self._opened_ms + metadata.timeout_ms
         gone_ms = None
         if self._liveness is not None:
@@ -443,8 +460,11 @@ class Transaction:
         return ends_ms if gone_ms is None else min(ends_ms, gone_ms)
 
     def hurry(self, now_ms: int) -> None:
-        """For test clusters: what this state waits for is due now. That is the time-out of an open transaction, the
-        Complete record of one that has ended, or the expiry of an id without one."""
+        """Makes what this state waits for due now, for test clusters.
+
+        That is the time-out of an open transaction, the Complete record of one that has ended, or the expiry of an id
+        without one.
+        """
         if self.metadata is None:
             return
         if self.metadata.state is TransactionState.ONGOING:
@@ -458,7 +478,7 @@ class Transaction:
         late = [waiting for waiting in self._waiting if waiting.until_ms <= now_ms]
         self._waiting = [waiting for waiting in self._waiting if waiting.until_ms > now_ms]
         client_error = ErrorCode.CONCURRENT_TRANSACTIONS
-        effects: Effects = [Reply(each.ticket, refused(each.request, client_error)) for each in late]
+        effects: Effects = [Reply(waiter.ticket, refused(waiter.request, client_error)) for waiter in late]
         step_ms = self._next_step_ms()
         return effects if step_ms is None or now_ms < step_ms else [*effects, *self._take_step(now_ms)]
 
@@ -476,14 +496,15 @@ class Transaction:
                 self._unused_days += 1
                 return []
             if self._liveness is not None and self._liveness.is_connected:  # its process may go on at any time
-                self._used_ms, self._unused_days = now_ms, 0
+                self._used_ms = now_ms
+                self._unused_days = 0
                 return self._write([replace(metadata, updated_ms=self._context.wall_ms())], [])
             logger.info("transactional_id_expired transactional_id=%r", self.transactional_id)
         return self._write([None], [])
 
     def _log_time_out(self, metadata: TransactionMetadata, now_ms: int) -> None:
         """Readers of committed records have waited at these partitions; this says for whom."""
-        partitions = sorted(f"{each.topic}-{each.partition}" for each in metadata.partitions)
+        partitions = sorted(f"{partition.topic}-{partition.partition}" for partition in metadata.partitions)
         is_late = now_ms >= self._opened_ms + metadata.timeout_ms
         logger.warning(
             "%s transactional_id=%r producer_id=%d epoch=%d client_id=%r host=%s open_ms=%d partitions=%d held_back=%s",

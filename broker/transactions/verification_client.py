@@ -52,7 +52,7 @@ class VerificationClient:
         image: Callable[[], MetadataImage],
         clock: Clock,
     ) -> None:
-        """`coordinator` is this broker's own, which is asked without the network."""
+        """Creates the client. `coordinator` is this broker's own, which is asked without the network."""
         self._broker_id = broker_id
         self._coordinator = coordinator
         self._peers = peers
@@ -62,7 +62,10 @@ class VerificationClient:
         self._asking: dict[tuple[str, ProducerId], list[ProducerEpoch]] = {}  # the epochs of open questions
 
     async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
-        """See `TransactionVerifier`. A question gives way to one of the same producer in a newer epoch."""
+        """Asks the transaction's coordinator about the partitions; see `TransactionVerifier`.
+
+        A question gives way to one of the same producer in a newer epoch.
+        """
         producer = question.transactional_id, question.producer_id
         epochs = self._asking.setdefault(producer, [])
         epochs.append(question.producer_epoch)
@@ -78,7 +81,8 @@ class VerificationClient:
         self, question: VerificationRequest, epochs: Sequence[ProducerEpoch], timeout_ms: int
     ) -> Sequence[ErrorCode]:
         began_ms = self._clock.monotonic_ms()
-        left_ms, pause_ms = timeout_ms, BUSY_PAUSE_MS
+        left_ms = timeout_ms
+        pause_ms = BUSY_PAUSE_MS
         while max(epochs) == question.producer_epoch:
             errors = await self._ask(question, left_ms)
             waited_ms = self._clock.monotonic_ms() - began_ms + pause_ms

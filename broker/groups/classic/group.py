@@ -89,12 +89,13 @@ class ClassicGroup:
         wall_ms: Callable[[], int],
         now_ms: int,
     ) -> ClassicGroup:
-        """The group as a GroupMetadata record describes it. The session of each member begins now.
+        """Returns the group as a GroupMetadata record describes it. The session of each member begins now.
 
         :raises WireError: the value is not that of such a record.
         """
         group = cls(group_id, config=config, new_member_id=new_member_id, wall_ms=wall_ms)
-        rebalance, metadata = group._rebalance, parse_group_metadata(value)
+        rebalance = group._rebalance
+        metadata = parse_group_metadata(value)
         rebalance.generation_id = metadata.generation
         rebalance.protocol_type = metadata.protocol_type or None
         rebalance.protocol_name = metadata.protocol
@@ -123,7 +124,7 @@ class ClassicGroup:
         wall_ms: Callable[[], int],
         now_ms: int,
     ) -> ClassicGroup:
-        """A stable group of consumers that were members of a KIP-848 group. All support a common protocol."""
+        """Returns a stable group of consumers that were members of a KIP-848 group. All support a common protocol."""
         group = cls(group_id, config=config, new_member_id=new_member_id, wall_ms=wall_ms)
         rebalance = group._rebalance
         rebalance.generation_id = generation_id
@@ -145,7 +146,10 @@ class ClassicGroup:
         new_member_id: Callable[[str], str],
         wall_ms: Callable[[], int],
     ) -> ClassicGroup:
-        """An empty group of consumers that was one of KIP-848. `since_wall_ms` is when it became empty; None: now."""
+        """Returns an empty group of consumers that was one of KIP-848.
+
+        `since_wall_ms` is when it became empty; None: now.
+        """
         group = cls(group_id, config=config, new_member_id=new_member_id, wall_ms=wall_ms)
         rebalance = group._rebalance
         rebalance.generation_id = generation_id
@@ -214,7 +218,7 @@ class ClassicGroup:
         return self._rebalance.members.metadata_bytes
 
     def metadata_bytes_of(self, member_id: str, group_instance_id: str | None) -> int:
-        """The part of one member, named by its id or its instance id; 0 if there is no such member."""
+        """Returns the bytes of one member, named by its id or its instance id; 0 if there is no such member."""
         members = self._rebalance.members
         if group_instance_id is not None:
             member_id = members.static_member_id(group_instance_id) or member_id
@@ -223,11 +227,11 @@ class ClassicGroup:
     # --- the protocol ---
 
     def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """The members watch the topics themselves, and join again if they must."""
+        """Does nothing. The members watch the topics themselves, and join again if they must."""
         return []
 
     def replacement_for(self, request: JoinRequest, max_batch_bytes: int, now_ms: int) -> None:
-        """No JoinGroup changes the type of a classic group."""
+        """Returns None, because no JoinGroup changes the type of a classic group."""
 
     def join(self, request: JoinRequest, ticket: Ticket, now_ms: int) -> Effects:
         """Replies with a JoinResult, at once or when the rebalance is complete."""
@@ -270,7 +274,7 @@ class ClassicGroup:
         return ErrorCode.NONE
 
     def _check_member(self, request: SyncRequest | HeartbeatRequest) -> ErrorCode:
-        """NONE for a member of the current generation."""
+        """Returns NONE for a member of the current generation."""
         rebalance = self._rebalance
         if rebalance.state is GroupState.DEAD:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -331,8 +335,10 @@ class ClassicGroup:
         return error
 
     def forget_ticket(self, ticket: Ticket) -> None:
-        """The connection of a waiting client is gone. Its member stays, because the client may connect again and repeat
-        the request. It cannot do so before it was told its member id: then the next tick expires the member.
+        """Forgets the ticket of a waiting client whose connection is gone.
+
+        Its member stays, because the client may connect again and repeat the request. It cannot do so before it was
+        told its member id: then the next tick expires the member.
         """
         rebalance = self._rebalance
         for member in rebalance.members:
@@ -367,7 +373,9 @@ class ClassicGroup:
     # --- for test clusters ---
 
     def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
-        pending = [MemberTimeouts(each, None, end_ms - now_ms) for each, end_ms in self.members.pending.items()]
+        pending = [
+            MemberTimeouts(member_id, None, end_ms - now_ms) for member_id, end_ms in self.members.pending.items()
+        ]
         return [*(self._timeouts_of(member, now_ms) for member in self.members), *pending]
 
     def _timeouts_of(self, member: Member, now_ms: int) -> MemberTimeouts:
@@ -397,7 +405,10 @@ class ClassicGroup:
     # --- offsets ---
 
     def check_offset_commit(self, request: OffsetCommitRequest, now_ms: int) -> ErrorCode:
-        """A member may commit under its generation until the next one begins, also while that one gathers members."""
+        """Checks that the sender may commit.
+
+        A member may commit under its generation until the next one begins, also while that one gathers members.
+        """
         rebalance = self._rebalance
         generation_id = request.generation_or_member_epoch
         if rebalance.state is GroupState.DEAD:
@@ -420,11 +431,11 @@ class ClassicGroup:
         return ErrorCode.NONE
 
     def check_offset_fetch(self, member_id: str | None, member_epoch: int) -> ErrorCode:
-        """Anybody may read the offsets of a group that exists."""
+        """Lets anybody read the offsets of a group that exists."""
         return ErrorCode.GROUP_ID_NOT_FOUND if self.state is GroupState.DEAD else ErrorCode.NONE
 
     def check_offset_delete(self) -> ErrorCode:
-        """NON_EMPTY_GROUP if the members are no consumers, as nobody knows which topics they read."""
+        """Returns NON_EMPTY_GROUP if the members are no consumers, as nobody knows which topics they read."""
         if self.state is GroupState.DEAD:
             return ErrorCode.GROUP_ID_NOT_FOUND
         is_known = self.state is GroupState.EMPTY or self.protocol_type == CONSUMER_PROTOCOL_TYPE
@@ -438,7 +449,7 @@ class ClassicGroup:
         return self.state is GroupState.STABLE and self.protocol_type == CONSUMER_PROTOCOL_TYPE
 
     def is_subscribed_to(self, topic: str) -> bool:
-        """True for every topic if the subscriptions of a consumer group cannot be read (KIP-496)."""
+        """Returns True for every topic if the subscriptions of a consumer group cannot be read (KIP-496)."""
         rebalance = self._rebalance
         if rebalance.protocol_type != CONSUMER_PROTOCOL_TYPE:
             return False
@@ -448,7 +459,7 @@ class ClassicGroup:
         return topics is None or topic in topics
 
     def _subscribed_topics(self) -> frozenset[str] | None:
-        """The topics that the members of this generation subscribe to; None if a subscription cannot be read."""
+        """Returns the topics that this generation's members subscribe to; None if a subscription cannot be read."""
         topics: set[str] = set()
         for subscription in self._rebalance.subscriptions:
             try:
@@ -471,7 +482,7 @@ class ClassicGroup:
         return ListedGroup(self.group_id, self._rebalance.protocol_type or "", self.state, self.type)
 
     def described(self) -> DescribedGroup:
-        """Only a stable group shows the metadata of its members: before, no protocol is chosen."""
+        """Describes the group. Only a stable group shows the metadata of its members: before, no protocol is chosen."""
         rebalance = self._rebalance
         name = rebalance.protocol_name if rebalance.state is GroupState.STABLE else None
         return DescribedGroup(
@@ -495,7 +506,7 @@ class ClassicGroup:
         )
 
     def check_delete(self) -> ErrorCode:
-        """GROUP_ID_NOT_FOUND if the group is dead, NON_EMPTY_GROUP if it has members."""
+        """Returns GROUP_ID_NOT_FOUND if the group is dead, NON_EMPTY_GROUP if it has members."""
         if self.state is GroupState.DEAD:
             return ErrorCode.GROUP_ID_NOT_FOUND
         return ErrorCode.NONE if self.state is GroupState.EMPTY else ErrorCode.NON_EMPTY_GROUP
@@ -504,7 +515,7 @@ class ClassicGroup:
         return (group_metadata_record(self.group_id, None, self._rebalance.wall_ms()),)
 
     def record(self) -> StateRecord:
-        """The group as it is now."""
+        """Returns the record of the group as it is now."""
         return self._rebalance.record({member.member_id: member.assignment for member in self.members})
 
     def rebalance(self, now_ms: int, reason: str) -> None:
@@ -512,12 +523,18 @@ class ClassicGroup:
         self._rebalance.prepare(now_ms, reason)
 
     def die(self) -> Effects:
-        """The group was removed, or another one has taken its place. Members that wait for an answer are told to join
-        again. Clients that still use the group are told to look for the coordinator again."""
+        """Ends the group, because it was removed or another one has taken its place.
+
+        Members that wait for an answer are told to join again. Clients that still use the group are told to look for
+        the coordinator again.
+        """
         self._rebalance.die()
         return self._rebalance.sessions.take_effects()
 
 
 def _differ(requested: str | None, own: str | None) -> bool:
-    """A value that the request does not have (before version 5 of SyncGroup) is not checked."""
+    """Returns True if the values differ.
+
+    A value that the request does not have (before version 5 of SyncGroup) is not checked.
+    """
     return requested is not None and own is not None and requested != own

@@ -66,7 +66,7 @@ def join(rebalance: Rebalance, new_member_id: NewMemberId, request: JoinRequest,
 
 
 def _refusal(rebalance: Rebalance, request: JoinRequest) -> ErrorCode:
-    """The checks are made in Kafka's order."""
+    """Returns the reason to refuse the join, or NONE. The checks are made in Kafka's order."""
     if not _has_room(rebalance, request.member_id):
         return ErrorCode.GROUP_MAX_SIZE_REACHED
     if rebalance.state is GroupState.DEAD:
@@ -84,7 +84,8 @@ def _refusal(rebalance: Rebalance, request: JoinRequest) -> ErrorCode:
 def _has_room(rebalance: Rebalance, member_id: str) -> bool:
     """Checks `group.max.size`. While the next generation gathers, only members that have joined it count. So if the
     limit was lowered below the size of the group, the last to join are refused."""
-    members, limit = rebalance.members, rebalance.config.max_size
+    members = rebalance.members
+    limit = rebalance.config.max_size
     is_member = member_id in members
     if rebalance.state in (GroupState.EMPTY, GroupState.DEAD):
         return True
@@ -146,8 +147,11 @@ def _join_again(rebalance: Rebalance, request: JoinRequest, ticket: Ticket, now_
 
 
 def _reason_to_rebalance(rebalance: Rebalance, request: JoinRequest, member: Member) -> str | None:
-    """None if nothing has changed for the group. If the leader joins a stable group again, it wants a rebalance: it
-    has seen something that changes the assignment, such as new partitions."""
+    """Returns why the group must rebalance, or None if nothing has changed for it.
+
+    If the leader joins a stable group again, it wants a rebalance: it has seen something that changes the assignment,
+    such as new partitions.
+    """
     reason = request.reason or "no reason given"
     if rebalance.state is GroupState.PREPARING_REBALANCE:
         return f"{member.member_id} joined again ({reason})"

@@ -26,7 +26,7 @@ _PROTOCOL_OVERHEAD: Final = 200
 
 
 def size_of(protocols: Protocols) -> int:
-    """The memory that they take, about, in bytes."""
+    """Estimates the memory that the protocols take, in bytes."""
     return sum(_PROTOCOL_OVERHEAD + len(name) + len(metadata) for name, metadata in protocols)
 
 
@@ -66,7 +66,7 @@ class Member:
         return any(name == protocol_name for name, _ in self.protocols)
 
     def metadata(self, protocol_name: str) -> bytes:
-        """The metadata of this protocol, which the member must support."""
+        """Returns the metadata of this protocol, which the member must support."""
         for name, metadata in self.protocols:
             if name == protocol_name:
                 return metadata
@@ -74,7 +74,7 @@ class Member:
         return b""
 
     def vote(self, candidates: set[str]) -> str:
-        """The candidate that the member prefers. It must support one of them."""
+        """Returns the candidate that the member prefers. It must support one of them."""
         for name, _ in self.protocols:
             if name in candidates:
                 return name
@@ -82,11 +82,11 @@ class Member:
         return ""
 
     def joined_member(self, protocol_name: str) -> JoinedMember:
-        """The member as the leader is told of it."""
+        """Returns the member as the leader is told of it."""
         return JoinedMember(self.member_id, self.group_instance_id, self.metadata(protocol_name))
 
     def record(self, protocol_name: str, assignment: bytes) -> MemberMetadata:
-        """The member as it is written to the log."""
+        """Returns the member as it is written to the log."""
         return MemberMetadata(
             member_id=self.member_id,
             group_instance_id=self.group_instance_id,
@@ -100,7 +100,7 @@ class Member:
 
 
 def member_of_request(request: JoinRequest, member_id: str) -> Member:
-    """A member that joins for the first time."""
+    """Returns a member that joins for the first time."""
     return Member(
         member_id=member_id,
         group_instance_id=request.group_instance_id,
@@ -115,7 +115,7 @@ def member_of_request(request: JoinRequest, member_id: str) -> Member:
 
 
 def member_of_record(record: MemberMetadata, protocol_name: str) -> Member:
-    """A member that an earlier coordinator has written. The log has only the chosen protocol."""
+    """Returns a member that an earlier coordinator has written. The log has only the chosen protocol."""
     return Member(
         member_id=record.member_id,
         group_instance_id=record.group_instance_id,
@@ -179,7 +179,7 @@ class Members:
         return self._static.get(group_instance_id)
 
     def check(self, member_id: str, group_instance_id: str | None) -> ErrorCode:
-        """UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another member has taken over the instance id (KIP-345).
+        """Returns UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another member has taken over the instance id (KIP-345).
 
         With NONE, the member is no longer silent since the load.
         """
@@ -201,7 +201,7 @@ class Members:
     # --- changes ---
 
     def add(self, member: Member) -> None:
-        """Its protocols must have been checked, and its ids must be free."""
+        """Adds a member. Its protocols must have been checked, and its ids must be free."""
         invariant(member.member_id not in self._members, f"member {member.member_id} is there already")
         if member.group_instance_id is not None:
             invariant(member.group_instance_id not in self._static, f"{member.group_instance_id} is there already")
@@ -256,7 +256,8 @@ class Members:
     def set_joined(self, member: Member, joined: bool, ticket: Ticket | None = None) -> None:
         """Sets whether it takes part in the current rebalance, and which ticket is answered at its end."""
         self._joined += joined - member.joined
-        member.joined, member.join_ticket = joined, ticket
+        member.joined = joined
+        member.join_ticket = ticket
 
     def _count(self, member: Member, by: int) -> None:
         self._joined += by if member.joined else 0
@@ -289,11 +290,14 @@ class Members:
         return True
 
     def all_speak_one_of(self, names: set[str]) -> bool:
-        """True if every member supports at least one and the same of these protocols."""
+        """Returns True if every member supports at least one and the same of these protocols."""
         return any(self._speakers.get(name, 0) == len(self._members) for name in names)
 
     def select_protocol(self) -> str:
-        """Each member votes for its favourite among the protocols that all support. In a draw the first vote counts."""
+        """Chooses the group's protocol.
+
+        Each member votes for its favourite among the protocols that all support. In a draw the first vote counts.
+        """
         invariant(len(self) > 0, "no protocol without a member")
         candidates = {name for name, speakers in self._speakers.items() if speakers == len(self._members)}
         votes: dict[str, int] = {}

@@ -17,7 +17,7 @@ class PendingAppend(Protocol):
     def committed(self, now_ms: int) -> None: ...
 
     def failed(self, error: ErrorCode, in_log: bool, now_ms: int) -> None:
-        """`in_log`: it was appended, and nobody knows whether it stays there."""
+        """Handles the failure of the append. With `in_log`, the record was appended and may or may not stay there."""
 
 
 class PendingAppends:
@@ -46,7 +46,7 @@ class PendingAppends:
         return self._appends.pop(token)
 
     def last(self) -> PendingAppend | None:
-        """The one that began last."""
+        """Returns the append that began last."""
         return next(reversed(self._appends.values()), None)
 
 
@@ -71,7 +71,10 @@ class AssignmentAppend:
         self.rebalance.stabilize(self.generation_id, self.assignments, now_ms)
 
     def failed(self, error: ErrorCode, in_log: bool, now_ms: int) -> None:
-        """If the record stays in the log after all, the next generation's record comes after it."""
+        """Handles the failure of the append.
+
+        If the record stays in the log after all, the next generation's record comes after it.
+        """
         self.rebalance.assignment_failed(self.generation_id, error, now_ms)
 
 

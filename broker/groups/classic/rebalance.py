@@ -95,7 +95,7 @@ class Rebalance:
             self.prepare(now_ms, f"{len(self.members)} members are more than group.max.size allows")
 
     def synced(self, member: Member) -> None:
-        """A member has asked for its assignment. All members must do so within the rebalance time-out."""
+        """Notes that a member has asked for its assignment. All members must do so within the rebalance time-out."""
         self.members.pending_sync.discard(member.member_id)
         if not self.members.pending_sync:
             self._sync_deadline_ms = None
@@ -103,7 +103,7 @@ class Rebalance:
     def current_result(
         self, member: Member, *, with_members: bool, leader: str | None = None, skip_assignment: bool = False
     ) -> JoinResult:
-        """The answer that tells a member of the current generation."""
+        """Returns the answer that tells a member of the current generation."""
         name = self.protocol_name or ""
         return JoinResult(
             error=ErrorCode.NONE,
@@ -163,7 +163,8 @@ class Rebalance:
             self._set_join_deadline(self._initial.deadline_ms)
 
     def _look_at_initial(self, now_ms: int) -> None:
-        initial, round_ms = self._initial, self.config.initial_rebalance_delay_ms
+        initial = self._initial
+        round_ms = self.config.initial_rebalance_delay_ms
         if initial is None or initial.is_over(now_ms, any_pending=bool(self.members.pending), round_ms=round_ms):
             self._complete(now_ms)
         else:
@@ -221,7 +222,9 @@ class Rebalance:
         self.state_since_wall_ms = self.wall_ms()
 
     def die(self) -> None:
-        """The group was removed from the log. Members that wait for an answer must join again.
+        """Answers the waiting members of a group that was removed from the log.
+
+        Members that wait for an answer must join again.
 
         They learn it when they ask for their assignment. Kafka refuses their JoinGroup with REBALANCE_IN_PROGRESS, but
         librdkafka reports that to the application as an error.
@@ -260,7 +263,7 @@ class Rebalance:
         self.append(self.record(mine), AssignmentAppend(self, self.generation_id, mine))
 
     def stabilize(self, generation_id: int, assignments: Mapping[str, bytes], now_ms: int) -> None:
-        """The assignment of this generation is committed: each member gets its part of it."""
+        """Gives each member its part of this generation's assignment, which is now committed."""
         if not self._awaits_assignment_of(generation_id):
             return
         self._transition(GroupState.STABLE)
@@ -269,7 +272,7 @@ class Rebalance:
             self.sessions.respond_to_sync(member, self.sync_result(member), now_ms)
 
     def _awaits_assignment_of(self, generation_id: int) -> bool:
-        """False once another rebalance has begun: nobody waits for the assignment any more."""
+        """Returns False once another rebalance has begun: nobody waits for the assignment any more."""
         return self.state is GroupState.COMPLETING_REBALANCE and self.generation_id == generation_id
 
     def sync_result(self, member: Member) -> SyncResult:
@@ -289,7 +292,7 @@ class Rebalance:
     # --- the log ---
 
     def record(self, assignments: Mapping[str, bytes]) -> StateRecord:
-        """The record of the group as it is now, with these assignments by member id."""
+        """Returns the record of the group as it is now, with these assignments by member id."""
         name = self.protocol_name or ""
         members: tuple[MemberMetadata, ...] = tuple(
             member.record(name, assignments[member.member_id]) for member in self.members
@@ -322,7 +325,7 @@ class Rebalance:
         self.sessions.arm(deadline_ms)
 
     def awaited_until_ms(self, member: Member) -> int | None:
-        """When the group stops waiting for the member's JoinGroup or SyncGroup; None if it waits for neither."""
+        """Returns when the group stops waiting for the member's JoinGroup or SyncGroup; None if it is not waiting."""
         if self.state is GroupState.PREPARING_REBALANCE:
             return None if member.joined else self._join_deadline_ms
         return self._sync_deadline_ms if member.member_id in self.members.pending_sync else None
@@ -353,7 +356,7 @@ class Rebalance:
         self._find_wake()
 
     def expire(self, member: Member, now_ms: int) -> None:
-        """The session of a member has ended: it is removed, and the group rebalances."""
+        """Removes a member whose session has ended, and rebalances the group."""
         logger.info("group_member_expired group=%s member=%r", self.group_id, member.member_id)
         self.sessions.remove(member)
         self.members_changed(now_ms, f"the session of {member.member_id} expired")
@@ -399,7 +402,10 @@ class InitialDelay:
         return cls(delay_ms, max(rebalance_timeout_ms - delay_ms, 0), now_ms + delay_ms)
 
     def is_over(self, now_ms: int, *, any_pending: bool, round_ms: int) -> bool:
-        """To be called at the deadline, and at any time while `waits_for_pending`. False: there is a new deadline."""
+        """Returns True if the wait is over.
+
+        Call it at the deadline, and at any time while `waits_for_pending`. False: there is a new deadline.
+        """
         if self.waits_for_pending:
             return not any_pending or now_ms >= self.deadline_ms
         if self.member_added and min(self.delay_ms, self.remaining_ms) > 0:

@@ -37,13 +37,13 @@ class Sessions:
         self.wake_ms = deadline_ms if self.wake_ms is None else min(self.wake_ms, deadline_ms)
 
     def touch(self, member: Member, now_ms: int, timeout_ms: int | None = None) -> None:
-        """A sign of life: the session of the member begins again."""
+        """Restarts the session of a member that has given a sign of life."""
         deadline = now_ms + (member.session_timeout_ms if timeout_ms is None else timeout_ms)
         member.session_deadline_ms = deadline
         self.arm(deadline)
 
     def deadlines(self) -> list[int]:
-        """The ends of all sessions that may expire, and of member ids that were not used yet."""
+        """Returns the ends of all sessions that may expire, and of member ids that were not used yet."""
         ends = [member.session_deadline_ms for member in self.members if not member.waits]
         return [*ends, *self.members.pending.values()]
 
@@ -63,23 +63,28 @@ class Sessions:
         self.arm(deadline_ms)
 
     def await_join(self, member: Member, ticket: Ticket) -> None:
-        """A member joins again. If an earlier request of it still waits, its client has given up on that one."""
+        """Lets a member that joins again wait for the response.
+
+        If an earlier request of it still waits, its client has given up on that one.
+        """
         if member.join_ticket is not None:
             self.reply(member.join_ticket, JoinResult(ErrorCode.REBALANCE_IN_PROGRESS, member.member_id))
         self.members.set_joined(member, True, ticket)
 
     def await_sync(self, member: Member, ticket: Ticket) -> None:
-        """A member waits for its assignment, like `await_join`."""
+        """Lets a member wait for its assignment, like `await_join`."""
         if member.sync_ticket is not None:
             self.reply(member.sync_ticket, SyncResult(ErrorCode.REBALANCE_IN_PROGRESS))
-        member.syncing, member.sync_ticket = True, ticket
+        member.syncing = True
+        member.sync_ticket = ticket
 
     def respond_to_join(self, member: Member, result: JoinResult, now_ms: int) -> None:
         """Answers the JoinGroup of a member, if its client still waits. Its session begins again."""
         if member.join_ticket is not None:
             self.reply(member.join_ticket, result)
         self.members.set_joined(member, False)
-        member.is_new, member.member_epoch = False, None
+        member.is_new = False
+        member.member_epoch = None
         self.touch(member, now_ms)
 
     def respond_to_sync(self, member: Member, result: SyncResult, now_ms: int) -> None:
@@ -87,7 +92,8 @@ class Sessions:
         if member.sync_ticket is not None:
             self.reply(member.sync_ticket, result)
         if member.syncing:
-            member.syncing, member.sync_ticket = False, None
+            member.syncing = False
+            member.sync_ticket = None
             self.touch(member, now_ms)
 
     def remove(self, member: Member) -> None:

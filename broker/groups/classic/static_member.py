@@ -38,7 +38,8 @@ def replace_static_member(rebalance: Rebalance, request: JoinRequest, new_id: st
         rebalance.sessions.reply(old.sync_ticket, SyncResult(ErrorCode.FENCED_INSTANCE_ID))
     member = members.rename_static(old, new_id)
     members.update(member, request.protocols, request.rebalance_timeout_ms, request.session_timeout_ms)
-    member.client_id, member.client_host = request.client_id, request.client_host
+    member.client_id = request.client_id
+    member.client_host = request.client_host
     members.set_joined(member, True, ticket)
     rebalance.sessions.touch(member, now_ms)
     if (
@@ -57,7 +58,7 @@ def replace_static_member(rebalance: Rebalance, request: JoinRequest, new_id: st
 
 
 def _reads_other_topics(rebalance: Rebalance, old: Member, new: Member) -> bool:
-    """True if it needs another assignment (KAFKA-12759); False if the subscriptions cannot be read.
+    """Returns True if it needs another assignment (KAFKA-12759); False if the subscriptions cannot be read.
 
     Other parts of the metadata differ after every restart, because the consumer then owns no partitions.
     """
@@ -85,7 +86,8 @@ class StaticMemberAppend:
     def committed(self, now_ms: int) -> None:
         if not self._is_current():
             return
-        rebalance, member = self.rebalance, self.member
+        rebalance = self.rebalance
+        member = self.member
         leads = rebalance.members.is_leader(member.member_id)
         if self.supports_skipping_assignment:
             result = rebalance.current_result(member, with_members=leads, skip_assignment=leads)
@@ -99,7 +101,8 @@ class StaticMemberAppend:
         """Restores the old member id, unless the log may have the new one: then the client joins and is replaced."""
         if not self._is_current():
             return
-        rebalance, members = self.rebalance, self.rebalance.members
+        rebalance = self.rebalance
+        members = self.rebalance.members
         result = JoinResult(
             error=error,
             generation_id=rebalance.generation_id,
@@ -112,12 +115,14 @@ class StaticMemberAppend:
             return
         back = members.rename_static(self.member, self.old.member_id)
         members.update(back, self.old.protocols, self.old.rebalance_timeout_ms, self.old.session_timeout_ms)
-        back.client_id, back.client_host = self.old.client_id, self.old.client_host
+        back.client_id = self.old.client_id
+        back.client_host = self.old.client_host
         rebalance.sessions.touch(back, now_ms)
 
     def _is_current(self) -> bool:
-        """False if the member was replaced again, or another rebalance has begun, which will answer it."""
-        rebalance, member = self.rebalance, self.member
+        """Returns False if the member was replaced again, or another rebalance has begun, which will answer it."""
+        rebalance = self.rebalance
+        member = self.member
         same = member.member_id in rebalance.members and rebalance.members[member.member_id] is member
         stable = rebalance.state is GroupState.STABLE and rebalance.generation_id == self.generation_id
         return same and stable and member.joined

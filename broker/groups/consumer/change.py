@@ -73,7 +73,7 @@ class GroupChange:
             self._must_bump = True
 
     def replace(self, before: ConsumerGroupMember, member: ConsumerGroupMember) -> None:
-        """A static member comes back under another member id, and takes over everything from the old one."""
+        """Lets a static member that comes back under another member id take over everything from the old one."""
         target = self._target(before.member_id)
         self._forget([before.member_id])
         self.members = {**self.members, member.member_id: member}
@@ -101,14 +101,14 @@ class GroupChange:
         self.bump()
 
     def _forget(self, member_ids: Collection[str]) -> None:
-        """The order matters to Kafka: the member's own tombstone comes last."""
+        """Adds the tombstones of the members. The order matters to Kafka: the member's own tombstone comes last."""
         for member_id in member_ids:
             self._add(ConsumerGroupCurrentMemberAssignmentKey(self.group_id, member_id))
             self._add(ConsumerGroupTargetAssignmentMemberKey(self.group_id, member_id))
             self._add(ConsumerGroupMemberMetadataKey(self.group_id, member_id))
             self._targets[member_id] = NO_PARTITIONS
         gone = frozenset(member_ids)
-        self.members = {one: member for one, member in self.members.items() if one not in gone}
+        self.members = {member_id: member for member_id, member in self.members.items() if member_id not in gone}
 
     # --- 1. topics ---
 
@@ -147,14 +147,14 @@ class GroupChange:
             self._add(ConsumerGroupPartitionMetadataKey(self.group_id), value)
 
     def subscribed_topics(self) -> frozenset[str]:
-        """The topics that any member subscribes to."""
+        """Returns the topics that any member subscribes to."""
         return frozenset().union(*self._subscriptions())
 
     def _subscriptions(self) -> set[frozenset[str]]:
         return {self.subscription(member) for member in self.members.values()}
 
     def subscription(self, member: ConsumerGroupMember) -> frozenset[str]:
-        """The names in the subscription, even of missing topics, and those that its expression matches."""
+        """Returns the names in the subscription, even of missing topics, and those that its expression matches."""
         regex = self.regexes.get(member.subscribed_topic_regex)
         return member.subscribed_topic_names if regex is None else member.subscribed_topic_names | regex.topics
 
@@ -172,22 +172,26 @@ class GroupChange:
             self._advance_assignment_epoch()
 
     def revoke_all(self, member_id: str) -> None:
-        """The member must give up all its partitions. Then it gets those of its target, as after any revocation."""
+        """Makes the member give up all its partitions. Then it gets those of its target, as after any revocation."""
         member = self.members[member_id]
         if member.state is not MemberState.UNREVOKED_PARTITIONS:
-            held, state = member.assigned_partitions, MemberState.UNREVOKED_PARTITIONS
+            held = member.assigned_partitions
+            state = MemberState.UNREVOKED_PARTITIONS
             revoking = replace(member, state=state, assigned_partitions={}, partitions_pending_revocation=held)
             self.put_assignment(revoking if held else member)
 
     # --- 3. target ---
 
     def preferred_assignor(self, known: Sequence[str]) -> str:
-        """The assignor that most members ask for. In a draw, or if none asks for any, the first in `known` wins."""
+        """Returns the assignor that most members ask for.
+
+        In a draw, or if none asks for any, the first in `known` wins.
+        """
         votes = Counter(member.server_assignor for member in self.members.values())
         return max(known, key=lambda name: votes[name])
 
     def retarget(self, assign: ServerAssignor) -> None:
-        """A new target assignment for the group's epoch."""
+        """Computes a new target assignment for the group's epoch."""
         topic_ids_of: dict[frozenset[str], frozenset[TopicId]] = {
             names: frozenset(self.topics[name].topic_id for name in names if name in self.topics)
             for names in self._subscriptions()

@@ -29,7 +29,7 @@ class ClassicDeadlines:
         return self._next
 
     def await_rejoin(self, member_id: str, timeout_ms: int, now_ms: int) -> None:
-        """Telling it again does not give it more time."""
+        """Sets the deadline for a member to join again. Telling it again does not give it more time."""
         if self._steps.get(member_id, ("", 0))[0] != _JOIN:
             self._expect(member_id, _JOIN, now_ms + max(0, timeout_ms))
 
@@ -41,21 +41,21 @@ class ClassicDeadlines:
         self._next = end_ms if self._next is None else min(self._next, end_ms)
 
     def end_ms(self, member_id: str) -> int | None:
-        """None if no step is awaited of the member."""
+        """Returns the member's deadline, or None if no step is awaited of it."""
         return self._steps.get(member_id, ("", None))[1]
 
     def forget(self, member_id: str) -> None:
-        """The member has taken its step, or is gone."""
+        """Removes the deadline of a member that has taken its step, or is gone."""
         self._steps.pop(member_id, None)
 
     def overdue(self, now_ms: int) -> dict[str, str]:
-        """The members to fence now, each with the reason. Call `postpone` afterwards."""
+        """Returns the members to fence now, each with the reason. Call `postpone` afterwards."""
         if self._next is None or now_ms < self._next:
             return {}
         return {member_id: step for member_id, (step, end_ms) in self._steps.items() if end_ms <= now_ms}
 
     def postpone(self, overdue: Iterable[str], now_ms: int) -> None:
-        """They are overdue again a little later, unless they are fenced by then."""
+        """Makes the members overdue again a little later, unless they are fenced by then."""
         for member_id in overdue:
             step, end_ms = self._steps.get(member_id, (_JOIN, now_ms + 1))
             if end_ms <= now_ms:

@@ -65,8 +65,12 @@ class ClassicJoin:
         self._new_member_id = new_member_id
 
     def decide(self) -> JoinResult:
-        """The answer. If it is no error, it may go out once the records of `change` are committed."""
-        request, state = self._request, self._state
+        """Decides the join, and returns the answer.
+
+        If it is no error, it may go out once the records of `change` are committed.
+        """
+        request = self._request
+        state = self._state
         holder = None if request.group_instance_id is None else state.static_member(request.group_instance_id)
         known = holder or state.members.get(request.member_id)
         error = self._refusal(known)
@@ -82,7 +86,8 @@ class ClassicJoin:
         return self._join_as_static(holder, request.group_instance_id)
 
     def _refusal(self, known: ConsumerGroupMember | None) -> ErrorCode:
-        request, state = self._request, self._state
+        request = self._request
+        state = self._state
         if known is None and len(state.members) >= self._config.max_size:
             return ErrorCode.GROUP_MAX_SIZE_REACHED
         names = {name for name, _ in request.protocols}
@@ -91,7 +96,10 @@ class ClassicJoin:
         return ErrorCode.NONE
 
     def _join_as_static(self, holder: ConsumerGroupMember | None, instance_id: str) -> JoinResult:
-        """A client without a member id has restarted, and takes over from the last holder of its instance id."""
+        """Admits a static member.
+
+        A client without a member id has restarted, and takes over from the last holder of its instance id.
+        """
         member_id = self._request.member_id
         if member_id != UNKNOWN_MEMBER_ID:
             error = _check_holder(holder, member_id)
@@ -104,7 +112,8 @@ class ClassicJoin:
         return self._join(successor)
 
     def _join(self, member: ConsumerGroupMember) -> JoinResult:
-        request, change = self._request, self.change
+        request = self._request
+        change = self.change
         try:
             subscription = ConsumerProtocolSubscription.decode(request.protocols[0][1])
         except ConsumerProtocolError as error:
@@ -149,7 +158,7 @@ def _any_name(_: str) -> bool:
 def find_classic_member(
     state: ConsumerGroupState, request: SyncRequest | HeartbeatRequest
 ) -> ConsumerGroupMember | ErrorCode:
-    """The member that sent the request under its current epoch, or why it is refused."""
+    """Returns the member that sent the request under its current epoch, or why it is refused."""
     if request.group_instance_id is not None:
         member = state.static_member(request.group_instance_id)
         error = _check_holder(member, request.member_id)
@@ -169,8 +178,11 @@ def _check_holder(holder: ConsumerGroupMember | None, member_id: str) -> ErrorCo
 
 
 def check_sync(state: ConsumerGroupState, member: ConsumerGroupMember, request: SyncRequest) -> ErrorCode:
-    """NONE if the member may be told its assignment. While it must revoke partitions, it is told so by what is missing
-    in the assignment, so a later rebalance has to wait."""
+    """Returns NONE if the member may be told its assignment.
+
+    While it must revoke partitions, it is told so by what is missing in the assignment, so a later rebalance has to
+    wait.
+    """
     if request.protocol_type not in (None, CONSUMER_PROTOCOL_TYPE):
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     if request.protocol_name is not None and request.protocol_name not in _protocols(member):
@@ -180,14 +192,19 @@ def check_sync(state: ConsumerGroupState, member: ConsumerGroupMember, request: 
 
 
 def must_join_again(state: ConsumerGroupState, member: ConsumerGroupMember) -> bool:
-    """True if there is a new epoch, if the member must revoke partitions, or if those that it waits for are free."""
+    """Returns True if there is a new epoch, if the member must revoke partitions, or if those that it waits for are
+    free.
+    """
     if member.member_epoch < state.group_epoch or member.state is MemberState.UNREVOKED_PARTITIONS:
         return True
     return member.state is MemberState.UNRELEASED_PARTITIONS and not state.awaits_others(member)
 
 
 def encoded_assignment(member: ConsumerGroupMember, partitions: HeldPartitions, topics: TopicsView) -> bytes:
-    """The partitions in the version that the member used for its own subscription. Deleted topics are left out."""
+    """Returns the partitions in the version that the member used for its own subscription.
+
+    Deleted topics are left out.
+    """
     try:
         version = ConsumerProtocolSubscription.decode(next(iter(_protocols(member).values()))).version
     except ConsumerProtocolError:  # only the protocol that the group used was ever read
@@ -202,9 +219,9 @@ def _protocols(member: ConsumerGroupMember) -> dict[str, bytes]:
 
 
 def partitions_by_id(partitions: Iterable[TopicPartition], topics: TopicsView) -> Partitions:
-    found: dict[TopicId, set[int]] = {}
+    by_topic_id: dict[TopicId, set[int]] = {}
     for topic, number in partitions:
         topic_id = topics.id_of(topic)
         if topic_id is not None:
-            found.setdefault(topic_id, set()).add(number)
-    return {topic_id: tuple(sorted(numbers)) for topic_id, numbers in found.items()}
+            by_topic_id.setdefault(topic_id, set()).add(number)
+    return {topic_id: tuple(sorted(numbers)) for topic_id, numbers in by_topic_id.items()}

@@ -64,7 +64,7 @@ _VERSION_OF_KEY: Final = {kind: version for version, kind in KEY_VERSIONS.items(
 
 
 def encoded(record: ConsumerGroupRecord) -> StateRecord:
-    """The record as it is written."""
+    """Returns the record as it is written."""
     return StateRecord(encode_key(record.key), None if record.value is None else encode_value(record.value))
 
 
@@ -90,7 +90,7 @@ _KEYS_OF_A_GROUP: Final = (
 
 
 def parse_key(data: bytes) -> ConsumerGroupKey | None:
-    """The key of a record; None when its version is none of those above.
+    """Returns the key of a record; None when its version is none of those above.
 
     :raises WireError: the version is known and the rest is not what it demands.
     """
@@ -118,7 +118,7 @@ def encode_value(value: ConsumerGroupValue) -> bytes:
 
 
 def parse_value(key: ConsumerGroupKey, data: bytes) -> ConsumerGroupValue | None:
-    """The value that belongs to a key of this kind; None when its version is newer than what is known here.
+    """Returns the value that belongs to a key of this kind; None when its version is newer than what is known here.
 
     :raises WireError: the version is known and the rest is not what it demands.
     """
@@ -282,10 +282,14 @@ def _write_held(writer: WireWriter, held: HeldPartitions) -> None:
 
 
 def _read_held(reader: WireReader, member_epoch: int) -> HeldPartitions:
-    """Where no epochs are told (Kafka before 4.3, KIP-1251), the member's own stands for them."""
+    """Reads a member's partitions with their epochs.
+
+    Where no epochs are told (Kafka before 4.3, KIP-1251), the member's own stands for them.
+    """
 
     def read() -> tuple[TopicId, Mapping[int, int]]:
-        topic_id, partitions = parse_topic_id(reader.raw(16)), reader.int32_array()
+        topic_id = parse_topic_id(reader.raw(16))
+        partitions = reader.int32_array()
         tagged_epochs = reader.tagged_fields().get(_TAG_ASSIGNMENT_EPOCHS)
         epochs = () if tagged_epochs is None else _parse_epochs(tagged_epochs)
         if len(epochs) != len(partitions):
@@ -310,7 +314,9 @@ def _write_current(writer: WireWriter, value: ConsumerGroupCurrentMemberAssignme
 
 
 def _read_current(reader: WireReader) -> ConsumerGroupCurrentMemberAssignmentValue:
-    member_epoch, previous_member_epoch, state = reader.int32(), reader.int32(), reader.int8()
+    member_epoch = reader.int32()
+    previous_member_epoch = reader.int32()
+    state = reader.int8()
     value = ConsumerGroupCurrentMemberAssignmentValue(
         member_epoch, previous_member_epoch, state, _read_held(reader, member_epoch), _read_held(reader, member_epoch)
     )

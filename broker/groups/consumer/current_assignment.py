@@ -30,7 +30,7 @@ IsFree = Callable[[TopicId, int], bool]
 def reconcile(
     member: ConsumerGroupMember, target_epoch: int, target: Assignment, is_free: IsFree, owned: Partitions | None
 ) -> ConsumerGroupMember | None:
-    """The member after its next step towards the target; the same object if it cannot move.
+    """Returns the member after its next step towards the target; the same object if it cannot move.
 
     :param owned: the partitions that the member's heartbeat reports; None if it reports nothing about them.
     :return: None if a newer coordinator left the member in an unknown state: it must join again.
@@ -51,7 +51,10 @@ def reconcile(
 
 
 def _owns_any(owned: Partitions | None, partitions: HeldPartitions) -> bool:
-    """A member that reports nothing counts as their owner."""
+    """Returns True if the member still owns any of the partitions.
+
+    A member that reports nothing counts as their owner.
+    """
     if owned is None:
         return True
     return any(not partitions.get(topic_id, {}).keys().isdisjoint(numbers) for topic_id, numbers in owned.items())
@@ -91,7 +94,7 @@ def _next(
 def _moved(
     member: ConsumerGroupMember, epoch: int, state: MemberState, assigned: HeldPartitions, pending: HeldPartitions
 ) -> ConsumerGroupMember:
-    """The previous epoch becomes the one before this step, even if that is the same.
+    """Returns the member after a step. The previous epoch becomes the one before this step, even if that is the same.
 
     So an older epoch no longer counts as that of a lost answer.
     """

@@ -39,8 +39,11 @@ class Downgrade:
     wall_ms: Callable[[], int]
 
     def without_members(self, since_wall_ms: int | None) -> ClassicGroup:
-        """The classic group that takes the place of an empty one, whatever the policy says. It has been empty for as
-        long, as its offsets expire one retention time after that, and its first member may never finish to join."""
+        """Returns the classic group that takes the place of an empty one, whatever the policy says.
+
+        It has been empty for as long, as its offsets expire one retention time after that, and its first member may
+        never finish to join.
+        """
         return ClassicGroup.without_members(
             self.state.group_id,
             generation_id=self.state.group_epoch,
@@ -51,15 +54,17 @@ class Downgrade:
         )
 
     def without_those_who_left(self, left: Mapping[str, ConsumerGroupMember], now_ms: int) -> ClassicGroup | None:
-        """The classic group of the members that are left; None if the group keeps its type."""
+        """Returns the classic group of the members that are left; None if the group keeps its type."""
         if not left or not all(member.uses_classic_protocol for member in left.values()) or not self._is_allowed(left):
             return None
         return self._rebalancing(left, now_ms)
 
     def for_static_member(self, request: JoinRequest, now_ms: int) -> ClassicGroup | None:
-        """The classic group that a static member joins when it was the last one of KIP-848 and has restarted with the
-        classic protocol; None if this is not so, or the group keeps its type."""
-        state, instance_id = self.state, request.group_instance_id
+        """Returns the classic group that a static member joins when it was the last one of KIP-848 and has restarted
+        with the classic protocol; None if this is not so, or the group keeps its type.
+        """
+        state = self.state
+        instance_id = request.group_instance_id
         holder = None if instance_id is None else state.static_member(instance_id)
         if holder is None or holder.uses_classic_protocol or request.member_id != UNKNOWN_MEMBER_ID:
             return None
@@ -87,7 +92,7 @@ class Downgrade:
         return True
 
     def _as_classic(self, holder: ConsumerGroupMember, request: JoinRequest) -> ConsumerGroupMember:
-        """The old member as if it had joined with the protocols of the new one, but for its own topics."""
+        """Returns the old member as if it had joined with the protocols of the new one, but for its own topics."""
         regex = self.state.regexes.get(holder.subscribed_topic_regex)
         topics = holder.subscribed_topic_names | (frozenset() if regex is None else regex.topics)
         subscription = ConsumerProtocolSubscription(tuple(topics)).encode()
@@ -95,7 +100,10 @@ class Downgrade:
         return replace(holder, classic=ClassicMemberMetadata(request.session_timeout_ms, protocols))
 
     def _is_settled(self, holder: ConsumerGroupMember) -> bool:
-        """True if every member has its target assignment. That of the holder counts as soon as it is complete."""
+        """Returns True if every member has its target assignment.
+
+        That of the holder counts as soon as it is complete.
+        """
         state = self.state
         return (
             state.assignment_epoch == state.group_epoch

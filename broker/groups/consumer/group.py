@@ -133,7 +133,7 @@ class ConsumerGroup:
         return self._state.classic.metadata_bytes
 
     def metadata_bytes_of(self, member_id: str, group_instance_id: str | None) -> int:
-        """The part of one member, named by its id or its instance id; 0 if there is no such member."""
+        """Returns the bytes of one member, named by its id or its instance id; 0 if there is no such member."""
         holder = None if group_instance_id is None else self._state.static_member(group_instance_id)
         member = holder or self._state.members.get(member_id)
         return 0 if member is None or member.classic is None else size_of(member.classic.supported_protocols)
@@ -175,10 +175,10 @@ class ConsumerGroup:
         if self._state.assignment_epoch != assignment_epoch:
             self._assigned_ms = pending.now_ms if self._state.members else None
         self._subscribed = None
-        if any(isinstance(one.key, ConsumerGroupMetadataKey) for one in pending.records):
+        if any(isinstance(record.key, ConsumerGroupMetadataKey) for record in pending.records):
             self._epoch_since_wall_ms = self._wall_ms()
             self._changed_ms = pending.now_ms
-        touched = {member_id for one in pending.records if (member_id := getattr(one.key, "member_id", None))}
+        touched = {member_id for record in pending.records if (member_id := getattr(record.key, "member_id", None))}
         for member_id in touched:
             self._set_deadlines(member_id, pending.now_ms)
 
@@ -194,7 +194,10 @@ class ConsumerGroup:
         return self._pending.failed(token, error)
 
     def forget_ticket(self, ticket: Ticket) -> None:
-        """A request whose records are on their way is answered all the same, and the shard drops the answer."""
+        """Forgets a client that no longer waits.
+
+        A request whose records are on their way is answered all the same, and the shard drops the answer.
+        """
         self._succession.give_up(ticket)
 
     def die(self) -> Effects:
@@ -212,7 +215,7 @@ class ConsumerGroup:
             return []
         records = change.records if successor is None else self._state.tombstones()
         after = () if successor is None else (successor.record(),)
-        written = (*before, *(encoded(one) for one in records), *after)
+        written = (*before, *(encoded(record) for record in records), *after)
         return self._pending.append(_PendingAppend(records, now_ms, successor), written, successor)
 
     def _downgrade(self) -> Downgrade:
@@ -259,15 +262,17 @@ class ConsumerGroup:
             self._succession.gone(member_id)
 
     def _session_ms(self, member: ConsumerGroupMember | None) -> int:
-        """Members of the classic protocol choose it themselves."""
+        """Returns the member's session timeout. Members of the classic protocol choose it themselves."""
         classic = None if member is None else member.classic
         if classic is not None:
             return classic.session_timeout_ms
         return self._settings.of(self.group_id).consumer_session_timeout_ms
 
     def _may_assign(self, now_ms: int) -> bool:
-        """False within consumer.assignment.interval.ms of the last assignment (KIP-1263). Members of the classic
-        protocol would join again and again while they wait."""
+        """Returns False within consumer.assignment.interval.ms of the last assignment (KIP-1263).
+
+        Members of the classic protocol would join again and again while they wait.
+        """
         if self._assigned_ms is None or not self._state.members or self._state.classic.count:
             return True
         return now_ms - self._assigned_ms >= self._settings.of(self.group_id).consumer_assignment_interval_ms
@@ -283,8 +288,11 @@ class ConsumerGroup:
     # --- the protocol ---
 
     def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """Topics were created, deleted or got more partitions. As in Kafka, the next heartbeat sees to it. That of a
-        classic member does not: if there are no others, they are told to join again, and this does."""
+        """Handles topics that were created, were deleted or got more partitions.
+
+        As in Kafka, the next heartbeat sees to it. That of a classic member does not: if there are no others, they are
+        told to join again, and this does.
+        """
         self._topics.topics_changed(topics)
         if not self._state.members or self._state.classic.count < len(self._state.members):
             return []
@@ -356,8 +364,9 @@ class ConsumerGroup:
         result: ConsumerGroupHeartbeatResult,
         now_ms: int,
     ) -> ConsumerGroupHeartbeatResult:
-        """The answer, with the time of the member's next heartbeat."""
-        settings, member = self._settings.of(self.group_id), change.members[request.member_id]
+        """Returns the answer, with the time of the member's next heartbeat."""
+        settings = self._settings.of(self.group_id)
+        member = change.members[request.member_id]
         if member.member_id in self._state.members:
             self._deadlines.extend_session(member.member_id, settings.consumer_session_timeout_ms, now_ms)
         was_loaded = self._changed_ms is None
@@ -371,27 +380,31 @@ class ConsumerGroup:
         return replace(result, heartbeat_interval_ms=interval_ms)
 
     def leave(self, request: LeaveRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """LeaveGroup belongs to the classic protocol, but administrators also remove members of this one with it."""
+        """Removes members.
+
+        LeaveGroup belongs to the classic protocol, but administrators also remove members of this one with it.
+        """
         outcomes = [(member, self._leaving_member(member)) for member in request.members]
         removed = {member_id for _, member_id in outcomes if not isinstance(member_id, ErrorCode)}
         if removed:
             logger.info("group_members_removed group=%s members=%s", self.group_id, ",".join(sorted(removed)[:10]))
         errors = tuple(
-            (member, found if isinstance(found, ErrorCode) else ErrorCode.NONE) for member, found in outcomes
+            (member, outcome if isinstance(outcome, ErrorCode) else ErrorCode.NONE) for member, outcome in outcomes
         )
         appends = self._write(self._fencing(removed), now_ms) if removed else []
         return self._pending.then(appends, ticket, LeaveResult(ErrorCode.NONE, errors), LeaveResult)
 
     def _leaving_member(self, leaving: LeavingMember) -> str | ErrorCode:
-        """The id of the member, which the request names by its id, its instance id or both; or the error."""
-        member_id, instance_id = leaving.member_id, leaving.group_instance_id
+        """Returns the id of the member, which the request names by its id, its instance id or both; or the error."""
+        member_id = leaving.member_id
+        instance_id = leaving.group_instance_id
         holder_id = None if instance_id is None else self._state.static_members.get(instance_id)
         return member_to_remove(member_id, instance_id, member_id in self._state.members, holder_id)
 
     # --- members of the classic protocol ---
 
     def replacement_for(self, request: JoinRequest, max_batch_bytes: int, now_ms: int) -> Replacement | None:
-        """The classic group to join instead, if there is one and its records fit into a batch."""
+        """Returns the classic group to join instead, if there is one and its records fit into a batch."""
         classic = self.downgraded_for(request, now_ms)
         if classic is None:
             return None
@@ -402,14 +415,15 @@ class ConsumerGroup:
         return Replacement(classic, records)
 
     def downgraded_for(self, request: JoinRequest, now_ms: int) -> ClassicGroup | None:
-        """The classic group to join instead, if this one is empty, or if its last member of KIP-848 comes back with the
-        classic protocol."""
+        """Returns the classic group to join instead, if this one is empty, or if its last member of KIP-848 comes back
+        with the classic protocol.
+        """
         if self.state is GroupState.EMPTY:
             return self._downgrade().without_members(self.offsets_expire_since_ms)
         return None if self._is_too_large_to_downgrade else self._downgrade().for_static_member(request, now_ms)
 
     def _keep_type(self) -> None:
-        """The records that make it a classic group do not fit into one batch, so its members stay here."""
+        """Gives up the downgrade, because the records of the classic group do not fit into one batch."""
         logger.warning("group_not_downgraded group=%s members=%d reason=size", self.group_id, len(self._state.members))
         self._is_too_large_to_downgrade = True
 
@@ -460,7 +474,8 @@ class ConsumerGroup:
         return [self._timeouts_of(member, now_ms) for member in self._state.members.values()]
 
     def _timeouts_of(self, member: ConsumerGroupMember, now_ms: int) -> MemberTimeouts:
-        member_id, session_ms = member.member_id, self._session_ms(member)
+        member_id = member.member_id
+        session_ms = self._session_ms(member)
         left_ms = (self._deadlines.session_end_ms(member_id) or now_ms + session_ms) - now_ms
         timeouts = MemberTimeouts(member_id, member.client_id, left_ms, session_ms - left_ms)
         until_ms = self._deadlines.must_revoke_by_ms(member_id) or self._classic_deadlines.end_ms(member_id)
@@ -470,8 +485,13 @@ class ConsumerGroup:
         return timeouts._replace(rebalance_left_ms=until_ms - now_ms, rebalance_waited_ms=waited_ms)
 
     def force_rebalance(self, now_ms: int) -> Effects:
-        """A new epoch alone would move no partition, and no member would notice it. So each must give up all."""
-        self._must_revoke_all = {each.member_id for each in self._state.members.values() if each.assigned_partitions}
+        """Makes the members give up their partitions.
+
+        A new epoch alone would move no partition, and no member would notice it. So each must give up all.
+        """
+        self._must_revoke_all = {
+            member.member_id for member in self._state.members.values() if member.assigned_partitions
+        }
         change = self._change()
         change.bump()
         return self._write(change, now_ms)
@@ -479,8 +499,10 @@ class ConsumerGroup:
     # --- offsets ---
 
     def check_offset_commit(self, request: OffsetCommitRequest, now_ms: int) -> ErrorCode:
-        """NONE, UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH, which is ILLEGAL_GENERATION for members of the classic
-        protocol. Other clients may commit while the group has no members, and in transactions.
+        """Returns NONE, UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH, which is ILLEGAL_GENERATION for members of the classic
+        protocol.
+
+        Other clients may commit while the group has no members, and in transactions.
 
         An earlier epoch is accepted if the member has owned all the partitions since then (KIP-1251), as a commit may
         cross the heartbeat that takes the member to its next epoch.
@@ -564,4 +586,4 @@ class ConsumerGroup:
         return ErrorCode.NON_EMPTY_GROUP if self._state.members else ErrorCode.NONE
 
     def tombstones(self) -> Sequence[StateRecord]:
-        return [encoded(one) for one in self._state.tombstones()]
+        return [encoded(record) for record in self._state.tombstones()]

@@ -37,7 +37,10 @@ class Heartbeat:
         config: ConsumerGroupConfig,
         dead_member_id: str | None = None,
     ) -> None:
-        """`dead_member_id` is a static member that another process may replace although it has not left."""
+        """Prepares the decision.
+
+        `dead_member_id` is a static member that another process may replace although it has not left.
+        """
         self.change = GroupChange(state, topics.topics)
         self._request = request
         self._state = state
@@ -46,7 +49,9 @@ class Heartbeat:
         self._dead_member_id = dead_member_id
 
     def decide(self, *, may_assign: bool) -> ConsumerGroupHeartbeatResult:
-        """The answer. If it is no error, it may go out once the records of `change` are committed.
+        """Decides the heartbeat, and returns the answer.
+
+        If it is no error, it may go out once the records of `change` are committed.
 
         `may_assign` is that of `take_step`.
         """
@@ -58,7 +63,8 @@ class Heartbeat:
             return refuse(ErrorCode.INVALID_REGULAR_EXPRESSION, message)
 
     def _beat(self, may_assign: bool) -> ConsumerGroupHeartbeatResult:
-        change, request = self.change, self._request
+        change = self.change
+        request = self._request
         member = self._member()
         if isinstance(member, ConsumerGroupHeartbeatResult):
             return member
@@ -89,9 +95,11 @@ class Heartbeat:
         )
 
     def _member(self) -> ConsumerGroupMember | ConsumerGroupHeartbeatResult:
-        """The member that sent the request, new or known; or why it is refused."""
-        state, request = self._state, self._request
-        member_id, instance_id = request.member_id, request.group_instance_id
+        """Returns the member that sent the request, new or known; or why it is refused."""
+        state = self._state
+        request = self._request
+        member_id = request.member_id
+        instance_id = request.group_instance_id
         holder = None if instance_id is None else state.static_member(instance_id)
         joins = request.member_epoch == JOIN_EPOCH
         known = state.members.get(member_id)
@@ -114,7 +122,7 @@ class Heartbeat:
     def _take_over(
         self, holder: ConsumerGroupMember, member_id: str, instance_id: str
     ) -> ConsumerGroupMember | ConsumerGroupHeartbeatResult:
-        """A static member joins, and its instance id is known.
+        """Decides the join of a static member whose instance id is known.
 
         The same process may join again, like any member. Another process must wait until the first has left or is known
         to be dead. But a member of the classic protocol never says that it leaves, and is replaced at once, as in a
@@ -132,7 +140,8 @@ class Heartbeat:
 
     def _leave(self) -> ConsumerGroupHeartbeatResult:
         request = self._request
-        member_id, instance_id = request.member_id, request.group_instance_id
+        member_id = request.member_id
+        instance_id = request.group_instance_id
         if instance_id is not None:
             member = self._state.static_member(instance_id)
             refusal = check_instance(member, member_id, instance_id)
@@ -159,7 +168,10 @@ def _unknown_member(member_id: str, group_id: str) -> ConsumerGroupHeartbeatResu
 
 
 def _updated(member: ConsumerGroupMember, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupMember:
-    """The member with all that the request says about it. Fields that the request leaves out stay as they are."""
+    """Returns the member with all that the request says about it.
+
+    Fields that the request leaves out stay as they are.
+    """
     said: Mapping[str, Any] = {
         "instance_id": request.group_instance_id,
         "rack_id": request.rack_id,

@@ -35,7 +35,7 @@ def refuse(error: ErrorCode, message: str) -> ConsumerGroupHeartbeatResult:
 
 
 def check_request(request: ConsumerGroupHeartbeatRequest, assignors: Collection[str]) -> Refusal:
-    """The checks that do not depend on the group."""
+    """Makes the checks that do not depend on the group."""
     wrong = _wrong_field(request) or _wrong_size(request)
     if wrong is not None:
         return refuse(ErrorCode.INVALID_REQUEST, wrong)
@@ -71,7 +71,10 @@ def _wrong_in_join(request: ConsumerGroupHeartbeatRequest) -> str | None:
 
 
 def _wrong_size(request: ConsumerGroupHeartbeatRequest) -> str | None:
-    """Not in Kafka, where the size of the request is the only limit. What the group keeps must fit into records."""
+    """Returns what is too large in the request, or None.
+
+    In Kafka, the size of the request is the only limit. What the group keeps must fit into records.
+    """
     for value, name in (
         (request.group_id, "GroupId"),
         (request.member_id, "MemberId"),
@@ -116,7 +119,7 @@ def check_instance(member: ConsumerGroupMember | None, member_id: str, instance_
 
 
 def check_released(member: ConsumerGroupMember, member_id: str, instance_id: str) -> Refusal:
-    """Another process may take over the instance id only after its holder has left."""
+    """Checks that the holder of the instance id has left, so that another process may take it over."""
     if member.has_left_for_a_while:
         return None
     return refuse(*unreleased_instance(member.member_id, member_id, instance_id))
@@ -127,7 +130,10 @@ def is_leaving(request: ConsumerGroupHeartbeatRequest) -> bool:
 
 
 def is_full(request: ConsumerGroupHeartbeatRequest) -> bool:
-    """Clients send every field when they join and after any error. They are then told their whole assignment."""
+    """Returns True if the request is a full one.
+
+    Clients send every field when they join and after any error. They are then told their whole assignment.
+    """
     return request.member_epoch == JOIN_EPOCH or (
         request.rebalance_timeout_ms is not None
         and (request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None)

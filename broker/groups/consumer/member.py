@@ -69,7 +69,7 @@ class ConsumerGroupMember:
         return self.member_epoch == LEAVE_FOR_A_WHILE_EPOCH
 
     def may_commit(self, topic_id: TopicId, partition: int, member_epoch: int) -> bool:
-        """True if the member has owned the partition since that earlier epoch (KIP-1251)."""
+        """Returns True if the member has owned the partition since that earlier epoch (KIP-1251)."""
         for held in (self.assigned_partitions, self.partitions_pending_revocation):
             since_epoch = held.get(topic_id, {}).get(partition)
             if since_epoch is not None:
@@ -126,8 +126,12 @@ class ConsumerGroupMember:
         )
 
     def described(self, target: Assignment) -> DescribedConsumer:
-        """Its assignment includes the partitions that it is giving up: it still reads them (KAFKA-20431)."""
-        assigned, revoking = self.assigned_partitions, self.partitions_pending_revocation
+        """Describes the member.
+
+        Its assignment includes the partitions that it is giving up: it still reads them (KAFKA-20431).
+        """
+        assigned = self.assigned_partitions
+        revoking = self.partitions_pending_revocation
         held = {
             topic: frozenset((*assigned.get(topic, ()), *revoking.get(topic, ()))) for topic in (*assigned, *revoking)
         }
@@ -147,5 +151,5 @@ class ConsumerGroupMember:
 
 
 def as_partitions(assignment: Assignment | HeldPartitions) -> Partitions:
-    """The form that requests and answers use."""
+    """Returns the partitions in the form that requests and answers use."""
     return {topic_id: tuple(sorted(partitions)) for topic_id, partitions in assignment.items()}

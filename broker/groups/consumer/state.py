@@ -63,7 +63,7 @@ class ConsumerGroupState:
     # --- reading ---
 
     def is_free(self, topic_id: TopicId, partition: int) -> bool:
-        """True if no member holds the partition."""
+        """Returns True if no member holds the partition."""
         return partition not in self._owners.get(topic_id, {})
 
     def static_member(self, instance_id: str) -> ConsumerGroupMember | None:
@@ -74,7 +74,7 @@ class ConsumerGroupState:
         return self.targets.get(member_id, NO_PARTITIONS)
 
     def awaits_others(self, member: ConsumerGroupMember) -> bool:
-        """True if a partition of the member's target still belongs to another member."""
+        """Returns True if a partition of the member's target still belongs to another member."""
         return any(
             partition not in member.assigned_partitions.get(topic_id, {}) and not self.is_free(topic_id, partition)
             for topic_id, partitions in self.target(member.member_id).items()
@@ -92,7 +92,7 @@ class ConsumerGroupState:
         return GroupState.RECONCILING
 
     def tombstones(self) -> list[ConsumerGroupRecord]:
-        """The records that delete all of the group."""
+        """Returns the records that delete all of the group."""
         group_id = self.group_id
         return [
             *(record(ConsumerGroupCurrentMemberAssignmentKey(group_id, member_id)) for member_id in self.members),
@@ -107,8 +107,8 @@ class ConsumerGroupState:
     # --- replay ---
 
     def replay_all(self, records: Iterable[ConsumerGroupRecord]) -> None:
-        for one in records:
-            self.replay(one.key, one.value)
+        for group_record in records:
+            self.replay(group_record.key, group_record.value)
 
     def replay(self, key: ConsumerGroupKey, value: ConsumerGroupValue | None) -> None:
         """Takes up one record. A `value` of None is a tombstone."""
@@ -160,7 +160,7 @@ class ConsumerGroupState:
             self.static_members[member.instance_id] = member.member_id
 
     def _release(self, member_id: str) -> None:
-        """The member's current assignment was deleted; its own tombstone follows."""
+        """Clears the member's current assignment, whose record was deleted; its own tombstone follows."""
         member = self.members.get(member_id)
         if member is not None:
             self._put_member(ConsumerGroupMember(member_id).with_metadata(member.metadata_value()))
@@ -203,7 +203,7 @@ class ClassicCensus:
         self._speakers: Counter[str] = Counter()  # protocol name to the number of members that support it
 
     def replace(self, before: ConsumerGroupMember | None, after: ConsumerGroupMember | None) -> None:
-        """A member was added, changed or removed."""
+        """Accounts for a member that was added, changed or removed."""
         for member, by in ((before, -1), (after, 1)):
             if member is not None and member.classic is not None:
                 protocols = member.classic.supported_protocols
@@ -215,7 +215,7 @@ class ClassicCensus:
                         del self._speakers[name]
 
     def all_speak_one_of(self, names: Collection[str], except_for: ConsumerGroupMember | None) -> bool:
-        """True if all of them, except this member, support at least one and the same of these protocols."""
+        """Returns True if all of them, except this member, support at least one and the same of these protocols."""
         own = None if except_for is None else except_for.classic
         own_names = frozenset[str]() if own is None else frozenset(name for name, _ in own.supported_protocols)
         others = self.count - (own is not None)

@@ -34,12 +34,14 @@ class TopicFollower:
         self._seconds_left = 0.0  # for all expressions of one change together
 
     def topics_changed(self, topics: TopicsView) -> None:
-        """The next change of the group takes them into account."""
+        """Notes new topics. The next change of the group takes them into account."""
         self.topics = topics
         self._changed = True
 
     def asked_by(self, pattern: str | None, sees_topic: SeesTopic | None, loaded: str = "") -> None:
-        """An expression matches what the last member that sent it may see. Otherwise the assignment would tell which
+        """Notes the rights of the member that sent an expression.
+
+        An expression matches what the last member that sent it may see. Otherwise the assignment would tell which
         topics exist.
 
         :param loaded: the expression that the member has already. It does not send it again to a new coordinator,
@@ -56,7 +58,7 @@ class TopicFollower:
                 self._askers[pattern] = sees_topic
 
     def look_again(self) -> None:
-        """The last comparison may not have been written to the log: the next change repeats it."""
+        """Makes the next change repeat the last comparison, which may not have been written to the log."""
         self._changed = True
         self._names = None
         # Or expressions that were refused would stay here, and a client can send any number of them.
@@ -80,7 +82,8 @@ class TopicFollower:
 
         def resolve(pattern: str) -> ConsumerGroupRegularExpressionValue:
             visible = names or frozenset()
-            asker, before = self._askers.get(pattern), change.regexes.get(pattern)
+            asker = self._askers.get(pattern)
+            before = change.regexes.get(pattern)
             if asker is None and before is not None and self._are_rights_checked:
                 return before
             return self._resolve(change, pattern, visible if asker is None else visible - hidden[asker])
@@ -89,7 +92,8 @@ class TopicFollower:
         change.refresh_topics()
         self._regexes = {pattern: self._regexes[pattern] for pattern in change.regexes if pattern in self._regexes}
         self._askers = {pattern: asker for pattern, asker in self._askers.items() if pattern in change.regexes}
-        self._names, self._hidden = names, hidden
+        self._names = names
+        self._hidden = hidden
         self._changed = False
 
     def _resolve(self, change: GroupChange, pattern: str, names: frozenset[str]) -> ConsumerGroupRegularExpressionValue:

@@ -24,7 +24,7 @@ def assign_uniformly(
     last_targets: Mapping[str, Assignment],
     partition_counts: Mapping[TopicId, int],
 ) -> dict[str, Assignment]:
-    """The target assignment of each member.
+    """Returns the target assignment of each member.
 
     :param subscriptions: by member id; all topics are in `partition_counts`.
     """
@@ -86,7 +86,7 @@ class _Balance:
         )
 
     def revoke_over_quota(self) -> None:
-        """In a homogeneous group, no member keeps more than its fair share.
+        """Revokes the partitions that members of a homogeneous group have above their fair share.
 
         If the partitions do not divide evenly, the members that have the most keep one more, so that the fewest move.
         """

@@ -53,7 +53,7 @@ class NotUpgradableError(Exception):
 
 
 def upgrade(classic: ClassicGroup, topics: TopicsView, max_size: int) -> list[ConsumerGroupRecord]:
-    """The records of the new group.
+    """Returns the records of the new group.
 
     :raises NotUpgradableError: its members are no ordinary consumers, or too many.
     """
@@ -71,7 +71,9 @@ def upgrade(classic: ClassicGroup, topics: TopicsView, max_size: int) -> list[Co
 
 
 class _Conversion:
-    """:raises ConsumerProtocolError: a subscription or an assignment cannot be read.
+    """Converts a classic group into a consumer group.
+
+    :raises ConsumerProtocolError: a subscription or an assignment cannot be read.
 
     :raises NotUpgradableError: the assignment is not one that a coordinator could make.
     """
@@ -107,7 +109,10 @@ class _Conversion:
         }
 
     def _take_reported_partitions(self) -> None:
-        """If two members report the same partition, the later generation counts (KIP-792)."""
+        """Gives the members the partitions that they report.
+
+        If two members report the same partition, the later generation counts (KIP-792).
+        """
 
         def generation(member_id: str) -> int:
             reported = self._subscriptions[member_id].generation_id
@@ -134,35 +139,39 @@ class _Conversion:
         )
 
     def records(self) -> list[ConsumerGroupRecord]:
-        group_id, members = self._group_id, self._members
+        group_id = self._group_id
+        members = self._members
         names = sorted(frozenset[str]().union(*(member.subscribed_topic_names for member in members)))
         topics = tuple(topic for name in names if (topic := self._topics.topic(name)) is not None)
         # A group epoch without a target assignment makes the next join or heartbeat assign all partitions again.
         group_epoch = self._epoch if self._is_stable else self._epoch + 1
         return [
-            *(record(ConsumerGroupMemberMetadataKey(group_id, one.member_id), one.metadata_value()) for one in members),
+            *(
+                record(ConsumerGroupMemberMetadataKey(group_id, member.member_id), member.metadata_value())
+                for member in members
+            ),
             record(ConsumerGroupPartitionMetadataKey(group_id), ConsumerGroupPartitionMetadataValue(topics)),
             record(ConsumerGroupMetadataKey(group_id), ConsumerGroupMetadataValue(group_epoch)),
             *(
                 record(
-                    ConsumerGroupTargetAssignmentMemberKey(group_id, one.member_id),
-                    ConsumerGroupTargetAssignmentMemberValue(self._targets.get(one.member_id, NO_PARTITIONS)),
+                    ConsumerGroupTargetAssignmentMemberKey(group_id, member.member_id),
+                    ConsumerGroupTargetAssignmentMemberValue(self._targets.get(member.member_id, NO_PARTITIONS)),
                 )
-                for one in members
+                for member in members
             ),
             record(
                 ConsumerGroupTargetAssignmentMetadataKey(group_id),
                 ConsumerGroupTargetAssignmentMetadataValue(self._epoch),
             ),
             *(
-                record(ConsumerGroupCurrentMemberAssignmentKey(group_id, one.member_id), one.assignment_value())
-                for one in members
+                record(ConsumerGroupCurrentMemberAssignmentKey(group_id, member.member_id), member.assignment_value())
+                for member in members
             ),
         ]
 
 
 def _assignment(member: Member, protocol_name: str | None) -> tuple[TopicPartition, ...]:
-    """What the group's leader has assigned to the member in the last complete rebalance."""
+    """Returns what the group's leader has assigned to the member in the last complete rebalance."""
     if not member.assignment:
         return ()
     assignment = ConsumerProtocolAssignment.decode(member.assignment)

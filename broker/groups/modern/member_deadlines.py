@@ -42,7 +42,7 @@ class MemberDeadlines:
         return self._next
 
     def set(self, member_id: str, member: TimedMember | None, session_ms: int, now_ms: int) -> None:
-        """To be called after each record of the member. None: the member was removed.
+        """Updates a member's deadlines. Call it after each record of the member. None: the member was removed.
 
         A record is no sign of life, as the heartbeat of another member may have caused it.
         """
@@ -61,7 +61,7 @@ class MemberDeadlines:
             self._expect(end_ms)
 
     def extend_session(self, member_id: str, session_ms: int, now_ms: int) -> None:
-        """The member has given a sign of life."""
+        """Restarts the session of a member that has given a sign of life."""
         self._session_ends[member_id] = now_ms + session_ms
         self._expect(now_ms + session_ms)
 
@@ -69,14 +69,14 @@ class MemberDeadlines:
         return self._session_ends.get(member_id)
 
     def must_revoke_by_ms(self, member_id: str) -> int | None:
-        """None if the member has nothing to revoke."""
+        """Returns the member's deadline for revoking, or None if it has nothing to revoke."""
         return self._must_revoke_by.get(member_id, (None, 0))[0]
 
     def _expect(self, end_ms: int) -> None:
         self._next = end_ms if self._next is None else min(self._next, end_ms)
 
     def overdue(self, now_ms: int) -> dict[str, str]:
-        """The members to fence now, each with the reason. Call `postpone` afterwards."""
+        """Returns the members to fence now, each with the reason. Call `postpone` afterwards."""
         if self._next is None or now_ms < self._next:
             return {}
         overdue = {member_id: "session_expired" for member_id, end_ms in self._session_ends.items() if end_ms <= now_ms}
@@ -86,7 +86,7 @@ class MemberDeadlines:
         return overdue
 
     def postpone(self, overdue: Iterable[str], now_ms: int) -> None:
-        """They are overdue again a little later. Only `set` removes a member, when its records say so."""
+        """Makes the members overdue again a little later. Only `set` removes a member, when its records say so."""
         later_ms = now_ms + FENCING_RETRY_MS
         for member_id in overdue:
             if self._session_ends[member_id] <= now_ms:
@@ -99,7 +99,7 @@ class MemberDeadlines:
 
 
 def one_batch_of(group_id: str, member_ids: Iterable[str]) -> list[str]:
-    """The first of these members, as many as are fenced at a time."""
+    """Returns the first of these members, as many as are fenced at a time."""
     fitting: list[str] = []
     size = 0
     for member_id in member_ids:

@@ -24,7 +24,7 @@ class Refused(NamedTuple):
 
 
 def blank_field(fields: Mapping[str, str | None]) -> str | None:
-    """The message for the first of these fields, by Kafka's names, that is given but empty; otherwise None."""
+    """Returns the message for the first of these fields, by Kafka's names, that is given but empty; otherwise None."""
     blank = (name for name, text in fields.items() if text is not None and not text.strip())
     return next((f"{name} can't be empty." for name in blank), None)
 
@@ -34,7 +34,7 @@ def unknown_member(member_id: str, group_id: str) -> Refused:
 
 
 def fenced_epoch(kind: str, received: int, known: int) -> Refused:
-    """`kind` is the type of the group."""
+    """Returns the refusal for a wrong member epoch. `kind` is the type of the group."""
     how = "greater" if received > known else "smaller"
     return Refused(
         ErrorCode.FENCED_MEMBER_EPOCH,
@@ -54,7 +54,7 @@ def check_holder(holder_id: str | None, member_id: str, instance_id: str) -> Ref
 
 
 def unreleased_instance(holder_id: str, member_id: str, instance_id: str) -> Refused:
-    """Another process may take over an instance id only after its holder has left."""
+    """Returns the refusal for a process that wants an instance id whose holder has not left."""
     return Refused(
         ErrorCode.UNRELEASED_INSTANCE_ID,
         f"Static member {member_id} with instance id {instance_id} cannot join the group because the instance id is "
@@ -65,7 +65,7 @@ def unreleased_instance(holder_id: str, member_id: str, instance_id: str) -> Ref
 def member_to_remove(
     member_id: str, instance_id: str | None, is_member: bool, holder_id: str | None
 ) -> str | ErrorCode:
-    """The id of the member that LeaveGroup names by its id, its instance id or both; or the error."""
+    """Returns the id of the member that LeaveGroup names by its id, its instance id or both; or the error."""
     if instance_id is None:
         return member_id if is_member else ErrorCode.UNKNOWN_MEMBER_ID
     if holder_id is None:

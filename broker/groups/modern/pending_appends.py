@@ -33,7 +33,7 @@ class PendingAppends(Generic[Change]):
         return self._pending[token][0]
 
     def append(self, change: Change, records: Iterable[StateRecord], successor: StateMachine | None = None) -> Effects:
-        """The effect that writes the records."""
+        """Returns the effect that writes the records."""
         self._last_token += 1
         token = Token(self._last_token)
         self._pending[token] = change, []

@@ -51,22 +51,22 @@ class Succession(Generic[Request]):
     # --- static members ---
 
     def record_heartbeat(self, member_id: str, connection_id: int, next_heartbeat_ms: int) -> None:
-        """The member has sent a heartbeat."""
+        """Notes that the member has sent a heartbeat."""
         self._last_heartbeats[member_id] = connection_id, next_heartbeat_ms
 
     def gone(self, member_id: str) -> None:
-        """The member was removed. If somebody waits for its place, it is free."""
+        """Forgets a member that was removed. If somebody waits for its place, it is free."""
         if self._last_heartbeats.pop(member_id, None) is not None:
-            self._waiting = {ticket: replace(one, known_ms=0) for ticket, one in self._waiting.items()}
+            self._waiting = {ticket: replace(waiting, known_ms=0) for ticket, waiting in self._waiting.items()}
 
     def forget_all_but(self, members: Container[str]) -> None:
-        """The others never became members."""
+        """Forgets the heartbeats of clients that never became members."""
         self._last_heartbeats = {
             member_id: last for member_id, last in self._last_heartbeats.items() if member_id in members
         }
 
     def dead_from_ms(self, member_id: str, asked_ms: int) -> int | None:
-        """When the member counts as dead for a successor that asked at `asked_ms`; None: it seems to be alive."""
+        """Returns when the member counts as dead for a successor that asked at `asked_ms`; None: it seems alive."""
         if member_id not in self._last_heartbeats:
             return None
         connection_id, next_heartbeat_ms = self._last_heartbeats[member_id]
@@ -78,7 +78,7 @@ class Succession(Generic[Request]):
         self._waiting[ticket] = successor
 
     def give_up(self, ticket: Ticket) -> None:
-        """The client that waited is gone."""
+        """Forgets a client that no longer waits."""
         self._waiting.pop(ticket, None)
 
     def end(self) -> list[Ticket]:

@@ -23,7 +23,7 @@ Holder = TypeVar("Holder")
 def assign(
     subscriptions: Mapping[str, Collection[str]], topics: TopicsView, before: Mapping[str, Partitions]
 ) -> dict[str, Partitions]:
-    """The partitions of each member. Assigning again with the result as `before` changes nothing."""
+    """Returns the partitions of each member. Assigning again with the result as `before` changes nothing."""
     subscribers: dict[str, list[str]] = defaultdict(list)
     for member_id in sorted(subscriptions):
         for name in subscriptions[member_id]:

@@ -73,7 +73,7 @@ class ShareGroup:
         pace: HeartbeatPace,
         now_ms: int,
     ) -> None:
-        """The sessions of the members in `state` begin now."""
+        """Creates the group. The sessions of the members in `state` begin now."""
         self.group_id = state.group_id
         self.stored = stored
         self._state = state
@@ -106,8 +106,8 @@ class ShareGroup:
         return not (self._state.epoch or self._state.subscriptions or self.stored.partitions or self._pending)
 
     def subscribed_topics(self) -> set[str]:
-        """The names of the topics to which a member subscribes. They need not exist."""
-        return {name for each in self._state.subscriptions.values() for name in each.topic_names}
+        """Returns the names of the topics to which a member subscribes. They need not exist."""
+        return {name for subscription in self._state.subscriptions.values() for name in subscription.topic_names}
 
     def create(self, now_ms: int) -> Effects:
         """Writes the record of a group that has none, so that it lasts even without members and partitions."""
@@ -117,7 +117,7 @@ class ShareGroup:
     # --- heartbeats ---
 
     def check_heartbeat(self, request: ShareHeartbeatRequest) -> Refused | None:
-        """Why the group would refuse this heartbeat now, or None."""
+        """Returns why the group would refuse this heartbeat now, or None."""
         return check_member(request, self._state, self._max_size)
 
     def heartbeat(self, request: ShareHeartbeatRequest, ticket: Ticket, now_ms: int) -> Effects:
@@ -147,7 +147,8 @@ class ShareGroup:
             is_news = True  # its last response may have had aliases
             before = self._state.assignment_of(request.member_id).partitions  # the change is not appended yet
             if self._aliases.decide(request, before, partitions):
-                partitions, interval_ms = with_aliases(partitions), INTERVAL_AFTER_ALIASES_MS
+                partitions = with_aliases(partitions)
+                interval_ms = INTERVAL_AFTER_ALIASES_MS
         return ShareHeartbeatResult(
             ErrorCode.NONE,
             member_id=request.member_id,
@@ -169,14 +170,17 @@ class ShareGroup:
     def _decide(
         self, request: ShareHeartbeatRequest, subscription: Subscription, now_ms: int
     ) -> tuple[_Change, Assignment]:
-        state, member_id = self._state, request.member_id
+        state = self._state
+        member_id = request.member_id
         known = state.subscriptions.get(member_id)
         records = [] if subscription == known else [ShareRecord(MEMBER, self.group_id, member_id, subscription)]
         resubscribes = known is not None and known.topic_names != subscription.topic_names
         target = None
         if resubscribes or ((known is None or self._is_target_stale) and self._may_assign(now_ms)):
             subscriptions = state.subscriptions | {member_id: subscription}
-            target = assign({key: each.topic_names for key, each in subscriptions.items()}, self._topics, self._target)
+            target = assign(
+                {key: subscribed.topic_names for key, subscribed in subscriptions.items()}, self._topics, self._target
+            )
         epoch = state.epoch
         if known is None or resubscribes or target not in (None, self._target):
             epoch += 1
@@ -189,12 +193,15 @@ class ShareGroup:
         return _Change(records, now_ms, target), assignment
 
     def _may_assign(self, now_ms: int) -> bool:
-        """False within share.assignment.interval.ms of the last assignment (KIP-1263)."""
+        """Returns False within share.assignment.interval.ms of the last assignment (KIP-1263)."""
         interval_ms = self._settings.of(self.group_id).share_assignment_interval_ms
         return self._assigned_ms is None or now_ms - self._assigned_ms >= interval_ms
 
     def _interval_ms(self, change: _Change, subscription: Subscription) -> int:
-        """Short after a change, and while the member waits for an assignment or for a topic to be created."""
+        """Returns the heartbeat interval.
+
+        It is short after a change, and while the member waits for an assignment or for a topic to be created.
+        """
         now_ms = change.now_ms
         changed_ms = now_ms if change.records else self._changed_ms
         is_deferred = self._is_target_stale and change.target is None
@@ -211,8 +218,9 @@ class ShareGroup:
         return self._pending.append(_Change(records, now_ms), map(encoded, records)) if member_ids else []
 
     def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """The next heartbeat takes the change into account."""
-        self._topics, self._is_target_stale = topics, True
+        """Notes the new topics. The next heartbeat takes the change into account."""
+        self._topics = topics
+        self._is_target_stale = True
         return []
 
     # --- the log ---
@@ -224,16 +232,22 @@ class ShareGroup:
         for record in change.records:
             self._state.replay(record)
             if record.kind == GROUP:
-                self._changed_ms, self._is_target_stale = change.now_ms, True
-        self._set_deadlines([each.member_id for each in change.records if each.kind == MEMBER], change.now_ms)
+                self._changed_ms = change.now_ms
+                self._is_target_stale = True
+        self._set_deadlines([record.member_id for record in change.records if record.kind == MEMBER], change.now_ms)
         if change.target is not None:
             if change.target != self._target:
                 self._assigned_ms = change.now_ms
-            self._target, self._is_target_stale, self._assignment_epoch = change.target, False, self._state.epoch
+            self._target = change.target
+            self._is_target_stale = False
+            self._assignment_epoch = self._state.epoch
         elif not self._target.keys() <= self._state.subscriptions.keys():
-            self._target = {key: each for key, each in self._target.items() if key in self._state.subscriptions}
+            self._target = {
+                key: assignment for key, assignment in self._target.items() if key in self._state.subscriptions
+            }
         if not self._state.subscriptions:
-            self._assigned_ms, self._assignment_epoch = None, self._state.epoch
+            self._assigned_ms = None
+            self._assignment_epoch = self._state.epoch
 
     def committed(self, token: Token, now_ms: int) -> Effects:
         return self._pending.committed(token)
@@ -242,7 +256,7 @@ class ShareGroup:
         return self._pending.failed(token, error)
 
     def forget_ticket(self, ticket: Ticket) -> None:
-        """The request is answered all the same, and the shard drops the response."""
+        """Does nothing. The request is answered all the same, and the shard drops the response."""
 
     def die(self) -> Effects:
         return []
@@ -271,7 +285,8 @@ class ShareGroup:
     # --- for test clusters ---
 
     def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
-        session_ms, timeouts = self._session_ms(), []
+        session_ms = self._session_ms()
+        timeouts = []
         for member_id, subscription in self._state.subscriptions.items():
             left_ms = (self._deadlines.session_end_ms(member_id) or now_ms + session_ms) - now_ms
             timeouts.append(MemberTimeouts(member_id, subscription.client_id, left_ms, session_ms - left_ms))
@@ -279,10 +294,10 @@ class ShareGroup:
 
     def leave(self, request: LeaveRequest, ticket: Ticket, now_ms: int) -> Effects:
         """Replies with a LeaveResult."""
-        known = {each.member_id for each in request.members} & self._state.subscriptions.keys()
+        known = {member.member_id for member in request.members} & self._state.subscriptions.keys()
         errors = tuple(
-            (each, ErrorCode.NONE if each.member_id in known else ErrorCode.UNKNOWN_MEMBER_ID)
-            for each in request.members
+            (member, ErrorCode.NONE if member.member_id in known else ErrorCode.UNKNOWN_MEMBER_ID)
+            for member in request.members
         )
         result = LeaveResult(ErrorCode.NONE, errors)
         return self._pending.then(self._remove(sorted(known), now_ms), ticket, result, LeaveResult)
@@ -299,7 +314,7 @@ class ShareGroup:
         return ErrorCode.GROUP_ID_NOT_FOUND
 
     def is_subscribed_to(self, topic: str) -> bool:
-        return any(topic in each.topic_names for each in self._state.subscriptions.values())
+        return any(topic in subscription.topic_names for subscription in self._state.subscriptions.values())
 
     # --- lists, deletion ---
 

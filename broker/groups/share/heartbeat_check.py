@@ -16,7 +16,7 @@ _SUBSCRIBED_TOPICS_MAX: Final = 10_000
 
 
 def check_request(request: ShareHeartbeatRequest) -> Refused | None:
-    """The checks that do not depend on the group."""
+    """Makes the checks that do not depend on the group."""
     wrong = _wrong_field(request)
     return None if wrong is None else Refused(ErrorCode.INVALID_REQUEST, wrong)
 
@@ -40,7 +40,8 @@ def _wrong_field(request: ShareHeartbeatRequest) -> str | None:
 
 def check_member(request: ShareHeartbeatRequest, state: ShareGroupState, max_size: int) -> Refused | None:
     """Accepts a join, and every epoch from the one that the member last sent: responses may have been lost."""
-    member_id, received = request.member_id, request.member_epoch
+    member_id = request.member_id
+    received = request.member_epoch
     if member_id not in state.subscriptions:
         if received != JOIN_EPOCH:
             return unknown_member(member_id, state.group_id)

@@ -44,21 +44,27 @@ class OffsetAdmin:
         shard = self._shard_of(group_id)
         if isinstance(shard, ErrorCode):
             return Refused(shard, shard.message)
-        found = find_share_group(shard, group_id, create=create)
-        return found if isinstance(found, Refused) else (shard, *found)
+        lookup = find_share_group(shard, group_id, create=create)
+        return lookup if isinstance(lookup, Refused) else (shard, *lookup)
 
     async def describe(
         self, group_id: str, partitions: Sequence[tuple[str, int]] | None, *, with_progress: bool = True
     ) -> DescribedOffsets:
-        """These partitions in their order, or with None all that the group knows."""
-        if not isinstance(found := self._find(group_id), Refused):
-            await self._keeper.close_starts(group_id, found[2].stored.partitions)
-        if isinstance(found := self._find(group_id), Refused):
-            return DescribedOffsets(*found)
-        shard, stored, topics = found[0], found[2].stored, found[0].context.factory.topics
+        """Describes these partitions in their order, or with None all that the group knows."""
+        if not isinstance(lookup := self._find(group_id), Refused):
+            await self._keeper.close_starts(group_id, lookup[2].stored.partitions)
+        if isinstance(lookup := self._find(group_id), Refused):
+            return DescribedOffsets(*lookup)
+        shard = lookup[0]
+        stored = lookup[2].stored
+        topics = lookup[0].context.factory.topics
         named = _named(stored, topics)
         wanted = sorted(named) if partitions is None else partitions
-        states = {named[each]: stored.partitions[named[each]].current_state() for each in wanted if each in named}
+        states = {
+            named[partition]: stored.partitions[named[partition]].current_state()
+            for partition in wanted
+            if partition in named
+        }
         snapshots = {partition: state for partition, state in states.items() if isinstance(state, bytes)}
         if error := await confirmed(shard, stored):
             return DescribedOffsets(error, error.message)
@@ -71,18 +77,19 @@ class OffsetAdmin:
             snapshot = decode_snapshot(snapshots[partition]) if seen is None and partition in snapshots else None
             return DescribedPartition(topic, number, ErrorCode.NONE, True, snapshot, seen)
 
-        return DescribedOffsets(ErrorCode.NONE, "", tuple(described(*each) for each in wanted))
+        return DescribedOffsets(ErrorCode.NONE, "", tuple(described(*partition) for partition in wanted))
 
     async def alter(self, group_id: str, resets: Sequence[PartitionReset]) -> ChangedOffsets:
         """Replaces snapshots. Creates the group if it does not exist, as Kafka does."""
-        replaced = [each for each in resets if each.snapshot is not None]
-        epochs, starts = await self._leader_epochs(group_id, replaced), NO_STARTS
-        begun = {each.topic for each in resets if each.snapshot is None}
+        replaced = [reset for reset in resets if reset.snapshot is not None]
+        epochs = await self._leader_epochs(group_id, replaced)
+        starts = NO_STARTS
+        begun = {reset.topic for reset in resets if reset.snapshot is None}
         if begun and not isinstance(current := self._shard_of(group_id), ErrorCode):
             starts = await self._keeper.look_up_starts(current, group_id, sorted(begun))
-        if isinstance(found := self._find(group_id, create=True), Refused):
-            return ChangedOffsets(*found)
-        shard, entry, group = found
+        if isinstance(lookup := self._find(group_id, create=True), Refused):
+            return ChangedOffsets(*lookup)
+        shard, entry, group = lookup
         if (replaced or not begun) and (error := group.check_delete()):
             return ChangedOffsets(error, error.message)
         shard.carry_out(entry, group, group.create(shard.clock.monotonic_ms()))
@@ -93,25 +100,32 @@ class OffsetAdmin:
         return await self._change(shard, entry, group.stored, changes, outcomes)
 
     async def _leader_epochs(self, group_id: str, resets: Sequence[PartitionReset]) -> dict[TopicIdPartition, int]:
-        """The current leader epochs. They let a leader detect offsets that a later unclean election has reused."""
+        """Returns the current leader epochs.
+
+        They let a leader detect offsets that a later unclean election has reused.
+        """
         shard = self._shard_of(group_id)
         if isinstance(shard, ErrorCode):
             return {}
         id_of = shard.context.factory.topics.id_of
-        wanted = [TopicIdPartition(found, number) for name, number, _ in resets if (found := id_of(name)) is not None]
+        wanted = [
+            TopicIdPartition(topic_id, number) for name, number, _ in resets if (topic_id := id_of(name)) is not None
+        ]
         return await self._leaders.leader_epochs(group_id, wanted)
 
     async def delete(self, group_id: str, names: Sequence[str]) -> ChangedOffsets:
         """Forgets all partitions of these topics."""
-        if isinstance(found := self._find(group_id), Refused):
-            return ChangedOffsets(*found)
-        shard, entry, group = found
+        if isinstance(lookup := self._find(group_id), Refused):
+            return ChangedOffsets(*lookup)
+        shard, entry, group = lookup
         if error := group.check_delete():
             return ChangedOffsets(error, error.message)
         ids = [shard.context.factory.topics.id_of(name) for name in names]
         known = group.stored.first_partition_counts().keys() & ids
-        outcomes = [_UNKNOWN if each is None else Outcome() if each in known else _NOTHING_TO_DELETE for each in ids]
-        changes = dict.fromkeys(each for each in group.stored.partitions if each.topic_id in known)
+        outcomes = [
+            _UNKNOWN if topic_id is None else Outcome() if topic_id in known else _NOTHING_TO_DELETE for topic_id in ids
+        ]
+        changes = dict.fromkeys(partition for partition in group.stored.partitions if partition.topic_id in known)
         return await self._change(shard, entry, group.stored, changes, outcomes)
 
     async def _change(
@@ -132,24 +146,33 @@ class OffsetAdmin:
 
     async def delete_group(self, shard: GroupShard, group_id: str) -> ErrorCode:
         """Removes a group without members, with all its partitions. Other group types are deleted as usual."""
-        found = shard.find(group_id, ShareGroup)
-        if found is None or found[1].check_delete():
+        entry_and_group = shard.find(group_id, ShareGroup)
+        if entry_and_group is None or entry_and_group[1].check_delete():
             return await OffsetRemoval(shard).delete_group(group_id)
-        stored = found[1].stored
+        stored = entry_and_group[1].stored
         return await self._fencing(stored, stored.partitions, _delete_group(shard, stored))
 
     async def _fencing(
         self, stored: StoredPartitions, partitions: Iterable[TopicIdPartition], change: Awaitable[ErrorCode]
     ) -> ErrorCode:
         """Makes the change. Then tells the leaders, even after an error: it may be in the log all the same."""
-        before = {each: old.state_epoch for each in partitions if (old := stored.partitions.get(each)) is not None}
+        before = {
+            partition: old.state_epoch
+            for partition in partitions
+            if (old := stored.partitions.get(partition)) is not None
+        }
         error = await change
-        await self._leaders.fence(stored.group_id, {each: epoch for each, epoch in before.items() if epoch != NONE_ID})
+        await self._leaders.fence(
+            stored.group_id, {partition: epoch for partition, epoch in before.items() if epoch != NONE_ID}
+        )
         return error
 
 
 async def _delete_group(shard: GroupShard, stored: StoredPartitions) -> ErrorCode:
-    """The tombstones of the partitions go with those of the group, unless they are too many for one batch."""
+    """Deletes a share group.
+
+    The tombstones of the partitions go with those of the group, unless they are too many for one batch.
+    """
     are_many = batch_size_bytes(stored.tombstones()) > min(BATCH_BYTES, shard.log.max_batch_bytes // 2)
     if are_many and (error := append(shard, stored, dict.fromkeys(stored.partitions))):
         return error
@@ -158,9 +181,9 @@ async def _delete_group(shard: GroupShard, stored: StoredPartitions) -> ErrorCod
 
 def _named(stored: StoredPartitions, topics: TopicsView) -> dict[tuple[str, int], TopicIdPartition]:
     return {
-        (name, each.partition): each
-        for each in stored.partitions
-        if (name := topics.name_of(each.topic_id)) is not None
+        (name, partition.partition): partition
+        for partition in stored.partitions
+        if (name := topics.name_of(partition.topic_id)) is not None
     }
 
 

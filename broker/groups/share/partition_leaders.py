@@ -30,13 +30,13 @@ class PartitionLeaders:
     """Results leave out the partitions whose leaders gave no answer, or an error."""
 
     def __init__(self, image: Callable[[], MetadataImage], ask: AskBroker | None) -> None:
-        """Without `ask`, no partition has a leader."""
+        """Prepares to ask leaders. Without `ask`, no partition has a leader."""
         self._image = image
         self._ask = ask
         self._timeouts = GrowingTimeouts()
 
     def state_of(self, partition: TopicIdPartition) -> PartitionImage | None:
-        """The partition in the metadata, if it exists."""
+        """Returns the partition in the metadata, if it exists."""
         image = self._image()
         topic = image.topics.get(image.topic_names.get(partition.topic_id, ""))
         if topic is None or not 0 <= partition.partition < len(topic.partitions):
@@ -54,20 +54,29 @@ class PartitionLeaders:
     async def start_offsets(
         self, group_id: str, wanted: Mapping[TopicIdPartition, OpenStart], timeout_ms: int | None = None
     ) -> dict[TopicIdPartition, Snapshot]:
-        """The snapshots of partitions of which nothing was delivered yet."""
+        """Returns the snapshots of partitions of which nothing was delivered yet."""
         requests = {
             partition: partition_request(partition, timestamp=timestamp, leader_epoch=epoch, read_committed=committed)
             for partition, (timestamp, epoch, committed) in wanted.items()
         }
         answers = await self._ask_all(ShareStateRequest.START, group_id, requests, timeout_ms)
-        return {each: Snapshot(answer.start_offset, log_epoch=answer.leader_epoch) for each, answer in answers.items()}
+        return {
+            partition: Snapshot(answer.start_offset, log_epoch=answer.leader_epoch)
+            for partition, answer in answers.items()
+        }
 
     async def leader_epochs(
         self, group_id: str, partitions: Collection[TopicIdPartition]
     ) -> dict[TopicIdPartition, int]:
-        """The leader epoch of each partition. The metadata may lag, so it counts only if the leader does not answer."""
-        found = await self.start_offsets(group_id, dict.fromkeys(partitions, _ANY_START))
-        return {each: found[each].log_epoch if each in found else self.leader_epoch_of(each) for each in partitions}
+        """Returns the leader epoch of each partition.
+
+        The metadata may lag, so it counts only if the leader does not answer.
+        """
+        snapshots = await self.start_offsets(group_id, dict.fromkeys(partitions, _ANY_START))
+        return {
+            partition: snapshots[partition].log_epoch if partition in snapshots else self.leader_epoch_of(partition)
+            for partition in partitions
+        }
 
     async def progress(
         self, group_id: str, snapshots: Mapping[TopicIdPartition, bytes]
@@ -81,7 +90,9 @@ class PartitionLeaders:
 
         One that does not hear of it finds out when it next writes, or when a member arrives.
         """
-        requests = {each: partition_request(each, state_epoch=epoch) for each, epoch in state_epochs.items()}
+        requests = {
+            partition: partition_request(partition, state_epoch=epoch) for partition, epoch in state_epochs.items()
+        }
         await self._ask_all(ShareStateRequest.FENCE, group_id, requests)
 
     async def _ask_all(
@@ -95,10 +106,10 @@ class PartitionLeaders:
         if ask_broker is None:
             return {}
         by_leader: dict[BrokerId, list[SharePartitionRequest]] = defaultdict(list)
-        for partition, each in wanted.items():
+        for partition, question in wanted.items():
             if (leader := self.leader_of(partition)) is not None:
-                by_leader[leader].append(each)
-        found: dict[TopicIdPartition, SharePartitionResponse] = {}
+                by_leader[leader].append(question)
+        responses: dict[TopicIdPartition, SharePartitionResponse] = {}
 
         async def ask(leader: BrokerId, request: ShareStateRequest) -> None:
             try:
@@ -109,7 +120,7 @@ class PartitionLeaders:
                 return
             for asked, answer in zip(request.partitions, answers, strict=True):
                 if not answer.error_code:
-                    found[partition_of(asked)] = answer
+                    responses[partition_of(asked)] = answer
 
         await asyncio.gather(
             *(
@@ -118,4 +129,4 @@ class PartitionLeaders:
                 for request in requests_for(kind, group_id, some)
             )
         )
-        return found
+        return responses

@@ -75,19 +75,23 @@ class ShareGroupState:
             (self.subscriptions if record.kind == MEMBER else self.assignments).pop(record.member_id, None)
 
     def assignment_of(self, member_id: str) -> Assignment:
-        """A member that has no such record has epoch 0 and no partitions."""
+        """Returns a member's assignment. A member that has no such record has epoch 0 and no partitions."""
         return self.assignments.get(member_id) or Assignment(0, 0, {})
 
     def removal(self, member_ids: Iterable[str]) -> list[ShareRecord]:
-        """The tombstones of these members."""
-        return [ShareRecord(kind, self.group_id, each, None) for each in member_ids for kind in (ASSIGNMENT, MEMBER)]
+        """Returns the tombstones of these members."""
+        return [
+            ShareRecord(kind, self.group_id, member_id, None)
+            for member_id in member_ids
+            for kind in (ASSIGNMENT, MEMBER)
+        ]
 
     def next_epoch(self) -> ShareRecord:
         return ShareRecord(GROUP, self.group_id, "", self.epoch + 1)
 
 
 def encoded(record: ShareRecord) -> StateRecord:
-    """The record as it is written."""
+    """Returns the record as it is written."""
     key = WireWriter()
     key.int16(record.kind)
     key.string(record.group_id)
@@ -121,14 +125,15 @@ def _encoded_value(value: Subscription | Assignment | int) -> bytes:
 
 
 def parse_record(key: bytes, value: bytes | None) -> ShareRecord | None:
-    """None if the record is of another kind, or has an unknown version.
+    """Parses a record, or returns None if it is of another kind or has an unknown version.
 
     :raises WireError: it is malformed.
     """
     if key_version(key) not in (MEMBER, GROUP, ASSIGNMENT):
         return None
     reader = record_reader(key)
-    kind, group_id = reader.int16(), reader.string()
+    kind = reader.int16()
+    group_id = reader.string()
     member_id = "" if kind == GROUP else reader.string()
     if reader.remaining:
         raise WireError(f"{reader.remaining} bytes after a key")
@@ -151,5 +156,7 @@ def _read_value(kind: int, reader: WireReader) -> Subscription | Assignment | in
         reader.skip_tags()
         return topic
 
-    epoch, previous_epoch, _ = reader.int32(), reader.int32(), reader.int8()
+    epoch = reader.int32()
+    previous_epoch = reader.int32()
+    reader.int8()  # the member's state
     return Assignment(epoch, previous_epoch, dict(reader.array(read_topic)))

@@ -26,7 +26,9 @@ BATCH_BYTES: Final = 512 * 1024
 def append(
     shard: GroupShard, stored: StoredPartitions, changes: Changes, committed: Callable[[ErrorCode], None] | None = None
 ) -> ErrorCode:
-    """NONE if all changes are in the leader's log, and applied; then `committed` learns what becomes of them.
+    """Appends the changes.
+
+    Returns NONE if all are in the leader's log and applied; `committed` then learns their outcome.
 
     After an error, only the batches before the refused one count. Call it from a task, not from an append's callback.
     """
@@ -70,7 +72,9 @@ def _pieces(stored: StoredPartitions, changes: Changes, bytes_max: int) -> Itera
             more = batch_size_bytes((record,))
             if records and size + more > bytes_max:
                 yield records, piece
-                records, piece, size = [], {}, 0
+                records = []
+                piece = {}
+                size = 0
             records.append(record)
             if number == 0:
                 piece[partition] = new

@@ -44,20 +44,24 @@ class StateKeeper:
         self.leaders: Final = leaders
 
     def find(self, group_id: str) -> tuple[GroupShard, ShareGroup] | ErrorCode:
-        """The share group, if this broker serves it now. Ask again after each await."""
+        """Returns the share group, if this broker serves it now. Ask again after each await."""
         shard = self._shard_of(group_id)
         if isinstance(shard, ErrorCode):
             return shard
-        found = shard.find(group_id, ShareGroup)
-        return ErrorCode.GROUP_ID_NOT_FOUND if found is None or found[1].is_gone else (shard, found[1])
+        entry_and_group = shard.find(group_id, ShareGroup)
+        return (
+            ErrorCode.GROUP_ID_NOT_FOUND
+            if entry_and_group is None or entry_and_group[1].is_gone
+            else (shard, entry_and_group[1])
+        )
 
     # --- where a group begins ---
 
     async def look_up_starts(self, shard: GroupShard, group_id: str, names: Collection[str]) -> Starts:
         """Asks the leaders where the group would begin if a member subscribed to these topics now. Changes nothing."""
-        found = shard.find(group_id, ShareGroup)
-        stored = StoredPartitions(group_id) if found is None else found[1].stored
-        subscribed = () if found is None else found[1].subscribed_topics()
+        entry_and_group = shard.find(group_id, ShareGroup)
+        stored = StoredPartitions(group_id) if entry_and_group is None else entry_and_group[1].stored
+        subscribed = () if entry_and_group is None else entry_and_group[1].subscribed_topics()
         wanted = stored.undecided(_existing(shard, [name for name in names if name not in subscribed]))
         if not wanted:
             return NO_STARTS
@@ -70,24 +74,34 @@ class StateKeeper:
         return Starts(states, settings.share_auto_offset_reset == "latest")
 
     async def _current_settings(self, shard: GroupShard, group_id: str) -> GroupSettings:
-        """The latest settings. A program may set `share.auto.offset.reset` at another broker, and subscribe at once."""
+        """Returns the latest settings.
+
+        A program may set `share.auto.offset.reset` at another broker, and subscribe at once.
+        """
         await self._refresh.wait_briefly()
         return shard.context.factory.settings.of(group_id)
 
     async def _follow_setting(self, group_id: str, partition: TopicIdPartition) -> ErrorCode:
-        """As in Kafka, a setting other than the default still counts if it comes after the join."""
-        found = self.find(group_id)
-        if isinstance(found, ErrorCode) or not found[1].stored.is_at_latest(partition):
+        """Moves a partition's start to where share.auto.offset.reset now says.
+
+        As in Kafka, a setting other than the default still counts if it comes after the join.
+        """
+        shard_and_group = self.find(group_id)
+        if isinstance(shard_and_group, ErrorCode) or not shard_and_group[1].stored.is_at_latest(partition):
             return ErrorCode.NONE
-        settings = await self._current_settings(found[0], group_id)
+        settings = await self._current_settings(shard_and_group[0], group_id)
         if settings.share_auto_offset_reset == "latest":
             return ErrorCode.NONE
-        start = (await look_up_starts(self.leaders, group_id, (partition,), settings, found[0].clock))[partition]
+        start = (await look_up_starts(self.leaders, group_id, (partition,), settings, shard_and_group[0].clock))[
+            partition
+        ]
         if isinstance(start, OpenStart):
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
-        if isinstance(found := self.find(group_id), ErrorCode):
-            return found
-        return append(found[0], found[1].stored, found[1].stored.begun_again(partition, start))
+        if isinstance(shard_and_group := self.find(group_id), ErrorCode):
+            return shard_and_group
+        return append(
+            shard_and_group[0], shard_and_group[1].stored, shard_and_group[1].stored.begun_again(partition, start)
+        )
 
     @staticmethod
     def store_starts(shard: GroupShard, group: ShareGroup, names: Collection[str], starts: Starts) -> ErrorCode:
@@ -97,17 +111,18 @@ class StateKeeper:
 
     async def close_starts(self, group_id: str, partitions: Collection[TopicIdPartition]) -> None:
         """Replaces open starts by offsets, as far as the leaders answer now."""
-        found = self.find(group_id)
-        if isinstance(found, ErrorCode) or not (wanted := found[1].stored.open_starts(partitions)):
+        shard_and_group = self.find(group_id)
+        if isinstance(shard_and_group, ErrorCode) or not (wanted := shard_and_group[1].stored.open_starts(partitions)):
             return
         snapshots = await self.leaders.start_offsets(group_id, wanted)
-        if isinstance(found := self.find(group_id), ErrorCode):
+        if isinstance(shard_and_group := self.find(group_id), ErrorCode):
             return
-        shard, stored = found[0], found[1].stored
+        shard = shard_and_group[0]
+        stored = shard_and_group[1].stored
         changes = {
-            each: stored.partitions[each]._replace(state=encode_snapshot(snapshots[each]))
-            for each, start in stored.open_starts(snapshots).items()
-            if start == wanted[each]
+            partition: stored.partitions[partition]._replace(state=encode_snapshot(snapshots[partition]))
+            for partition, start in stored.open_starts(snapshots).items()
+            if start == wanted[partition]
         }
         append(shard, stored, changes)
 
@@ -116,10 +131,10 @@ class StateKeeper:
     async def load(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
         partition = partition_of(request)
         await self.close_starts(group_id, (partition,))
-        found = await self._follow_setting(group_id, partition) or self.find(group_id)
-        if isinstance(found, ErrorCode):
-            return SharePartitionResponse(error_code=found)
-        shard, group = found
+        shard_and_group = await self._follow_setting(group_id, partition) or self.find(group_id)
+        if isinstance(shard_and_group, ErrorCode):
+            return SharePartitionResponse(error_code=shard_and_group)
+        shard, group = shard_and_group
         name = shard.context.factory.topics.name_of(partition.topic_id) or ""
         is_new = partition not in group.stored.partitions and group.is_subscribed_to(name)
         if is_new and (error := self.store_starts(shard, group, (name,), NO_STARTS)):
@@ -134,21 +149,21 @@ class StateKeeper:
         return SharePartitionResponse(state_epoch=loaded.state_epoch, snapshot=loaded.state)
 
     async def write(self, group_id: str, writes: Sequence[EncodedWrite]) -> list[ErrorCode]:
-        """All in one append, as far as their size allows."""
-        found = self.find(group_id)
-        if isinstance(found, ErrorCode):
-            return [found] * len(writes)
-        shard, group = found
+        """Stores the writes in one append, as far as their size allows."""
+        shard_and_group = self.find(group_id)
+        if isinstance(shard_and_group, ErrorCode):
+            return [shard_and_group] * len(writes)
+        shard, group = shard_and_group
         errors, changes = group.stored.written(writes)
         # A leader relies on this answer to deliver records. Without an append, a replaced coordinator could give it.
         error = await commit(shard, group.stored, changes) if changes else await confirmed(shard, group.stored)
         return [error] * len(writes) if error else errors
 
     async def check(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
-        found = self.find(group_id)
-        if isinstance(found, ErrorCode):
-            return SharePartitionResponse(error_code=found)
-        shard, group = found
+        shard_and_group = self.find(group_id)
+        if isinstance(shard_and_group, ErrorCode):
+            return SharePartitionResponse(error_code=shard_and_group)
+        shard, group = shard_and_group
         error = group.stored.check(partition_of(request), request.state_epoch)
         return SharePartitionResponse(error_code=await confirmed(shard, group.stored) or error)
 
@@ -162,13 +177,15 @@ def follow_topics(shard: GroupShard) -> None:
     for entry in tuple(shard.entries.values()):
         if isinstance(group := entry.machine, ShareGroup):
             stored = group.stored
-            gone = dict.fromkeys(each for each in stored.partitions if topics.name_of(each.topic_id) is None)
+            gone = dict.fromkeys(
+                partition for partition in stored.partitions if topics.name_of(partition.topic_id) is None
+            )
             begun = stored.begun(_existing(shard, sorted(group.subscribed_topics())), NO_STARTS)
             append(shard, stored, {**gone, **begun})
 
 
 async def confirmed(shard: GroupShard, stored: StoredPartitions) -> ErrorCode:
-    """NONE if what the shard had in memory at this call was the latest state, and is committed."""
+    """Returns NONE if what the shard had in memory at this call was the latest state, and is committed."""
     return await commit(shard, stored, {}) or (
         ErrorCode.NONE if await shard.log.still_leads() else ErrorCode.NOT_COORDINATOR
     )
@@ -179,8 +196,10 @@ def _existing(shard: GroupShard, names: Collection[str]) -> list[TopicMetadata]:
 
 
 def _new_state_epoch(shard: GroupShard) -> int:
-    """The place of the load's record in the log, so it never repeats, not even after the group was deleted. The leader
-    epoch is part of it because an unclean election reuses offsets."""
+    """Returns the place of the load's record in the log, so it never repeats, not even after the group was deleted.
+
+    The leader epoch is part of it because an unclean election reuses offsets.
+    """
     log = shard.log
     return (log.leader_epoch % _EPOCHS) * _OFFSETS + log.log_end_offset() % _OFFSETS
 
@@ -201,7 +220,8 @@ async def look_up_starts(
 
     Returns the first state of each partition. It takes at most `LEADER_WAIT_MS`, unless a leader is known to be slow.
     """
-    reset, read_committed = settings.share_auto_offset_reset, settings.share_isolation_level == "read_committed"
+    reset = settings.share_auto_offset_reset
+    read_committed = settings.share_isolation_level == "read_committed"
     since_ms = max(clock.wall_ms() - offset_reset_duration_ms(reset), 0)
     timestamp = {"latest": LATEST_TIMESTAMP, "earliest": EARLIEST_TIMESTAMP}.get(reset, since_ms)
     later = {
@@ -209,15 +229,20 @@ async def look_up_starts(
     }
     ends_ms = clock.monotonic_ms() + LEADER_WAIT_MS
     now = OpenStart(timestamp, NONE_ID, read_committed)
-    found = await leaders.start_offsets(group_id, dict.fromkeys(partitions, now))
+    snapshots = await leaders.start_offsets(group_id, dict.fromkeys(partitions, now))
     if reset == "earliest":  # not offset 0, or records that were deleted before the join would count as lost jobs
         later = dict.fromkeys(partitions, now)
     while (left_ms := ends_ms - clock.monotonic_ms() - _PAUSE_MS) > 0:
         left = {
-            each: start for each, start in later.items() if each not in found and leaders.leader_of(each) is not None
+            partition: start
+            for partition, start in later.items()
+            if partition not in snapshots and leaders.leader_of(partition) is not None
         }
         if not left:
             break
         await asyncio.sleep(_PAUSE_MS / 1000)
-        found |= await leaders.start_offsets(group_id, left, left_ms)
-    return {each: encode_snapshot(found[each]) if each in found else later[each] for each in partitions}
+        snapshots |= await leaders.start_offsets(group_id, left, left_ms)
+    return {
+        partition: encode_snapshot(snapshots[partition]) if partition in snapshots else later[partition]
+        for partition in partitions
+    }

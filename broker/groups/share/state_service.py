@@ -39,7 +39,7 @@ class StateService:
         }
 
     async def handle(self, request: ForwardedRequest, held: object) -> ForwardedResponse:
-        """The handler for `ForwardingService`."""
+        """Serves a request that came through `ForwardingService`."""
         return ForwardedResponse(share_state=await self.respond(request.share_state))
 
     async def respond(self, request: ShareStateRequest) -> ShareStateResponse:
@@ -47,26 +47,26 @@ class StateService:
             return ShareStateResponse(problem=problem)
         if request.kind == ShareStateRequest.WRITE:
             writes = [
-                (partition_of(it), it.state_epoch, it.sequence, it.snapshot, it.base_sequence)
-                for it in request.partitions
+                (partition_of(write), write.state_epoch, write.sequence, write.snapshot, write.base_sequence)
+                for write in request.partitions
             ]
             errors = await self._groups.write_share_state(request.group_id, writes)
             return ShareStateResponse(partitions=[SharePartitionResponse(error_code=error) for error in errors])
         answer = self._answers.get(request.kind)
         if answer is None:
             return ShareStateResponse(problem="this broker does not know such a request")
-        return ShareStateResponse(partitions=[await answer(request.group_id, each) for each in request.partitions])
+        return ShareStateResponse(partitions=[await answer(request.group_id, asked) for asked in request.partitions])
 
 
 def _problem(request: ShareStateRequest) -> str:
-    """Why no broker can have sent this request; "" if it is valid."""
+    """Returns why no broker can have sent this request; "" if it is valid."""
     if len(request.partitions) > PARTITIONS_PER_REQUEST_MAX:
         return f"a request may have at most {PARTITIONS_PER_REQUEST_MAX} partitions"
-    if any(len(each.topic_id) != _TOPIC_ID_BYTES for each in request.partitions):
+    if any(len(asked.topic_id) != _TOPIC_ID_BYTES for asked in request.partitions):
         return f"a topic id has {_TOPIC_ID_BYTES} bytes"
     try:
-        for each in request.partitions if request.kind in _WITH_SNAPSHOTS else ():
-            check_snapshot(each.snapshot)
+        for asked in request.partitions if request.kind in _WITH_SNAPSHOTS else ():
+            check_snapshot(asked.snapshot)
     except WireError as error:
         return str(error)
     return ""

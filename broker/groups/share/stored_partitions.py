@@ -64,7 +64,7 @@ class StoredPartitions:
         self.end_offset = 0  # of the last batch that changed them in this coordinator's epoch
 
     def apply(self, changes: Changes, end_offset: int) -> None:
-        """The records of these changes are in the log."""
+        """Applies changes whose records are in the log."""
         self.end_offset = end_offset
         for partition, stored in changes.items():
             if stored is None:
@@ -73,8 +73,9 @@ class StoredPartitions:
                 self.partitions[partition] = stored
 
     def records(self, partition: TopicIdPartition, new: StoredPartition | None) -> list[StateRecord]:
-        """The record of a change, and then the tombstones of the updates that it replaces."""
-        record, old = stored_record(self.group_id, partition, new), self.partitions.get(partition)
+        """Returns the record of a change, and then the tombstones of the updates that it replaces."""
+        record = stored_record(self.group_id, partition, new)
+        old = self.partitions.get(partition)
         replaced = 0 if old is None or (new is not None and new.updates) else len(old.updates)
         return [record, *(StateRecord(update_key(record.key, number + 1), None) for number in range(replaced))]
 
@@ -84,18 +85,20 @@ class StoredPartitions:
     # --- where the group begins ---
 
     def first_partition_counts(self) -> dict[TopicId, int]:
-        """How many partitions each topic had when the group began to read it."""
+        """Returns how many partitions each topic had when the group began to read it."""
         counts: dict[TopicId, int] = {}
         for (topic_id, _), stored in self.partitions.items():
             counts[topic_id] = min(stored.partition_count, counts.get(topic_id, stored.partition_count))
         return counts
 
     def undecided(self, topics: Iterable[TopicMetadata]) -> list[TopicIdPartition]:
-        """The partitions of newly subscribed topics for which the group's setting says where it begins."""
+        """Returns the partitions of newly subscribed topics for which the group's setting says where it begins."""
         return [partition for partition, first_count in self._missing(topics) if partition.partition < first_count]
 
     def begun(self, topics: Iterable[TopicMetadata], starts: Starts) -> Changes:
-        """The first state of each partition of these topics that has none: the given one, else its first record."""
+        """Returns the first state of each partition of these topics that has none: the given one, else its first
+        record.
+        """
         return {
             partition: StoredPartition(
                 starts.states.get(partition, FROM_FIRST_RECORD),
@@ -106,7 +109,9 @@ class StoredPartitions:
         }
 
     def is_at_latest(self, partition: TopicIdPartition) -> bool:
-        """True if `latest` has given the start, and neither a member nor an operator has changed anything since."""
+        """Returns True if `latest` has given the start, and neither a member nor an operator has changed anything
+        since.
+        """
         return partition in self.partitions and self.partitions[partition].is_at_latest
 
     def begun_again(self, partition: TopicIdPartition, start: bytes) -> Changes:
@@ -130,14 +135,16 @@ class StoredPartitions:
         return [(partition, counts.get(partition.topic_id, count)) for partition, count in missing]
 
     def open_starts(self, partitions: Iterable[TopicIdPartition]) -> dict[TopicIdPartition, OpenStart]:
-        """Those of these partitions whose start offset is not known yet."""
-        states = ((each, self.partitions[each].state) for each in partitions if each in self.partitions)
+        """Returns those of these partitions whose start offset is not known yet."""
+        states = (
+            (partition, self.partitions[partition].state) for partition in partitions if partition in self.partitions
+        )
         return {partition: state for partition, state in states if isinstance(state, OpenStart)}
 
     # --- leaders ---
 
     def loaded(self, partition: TopicIdPartition, leader_epoch: int, state_epoch: int) -> StoredPartition | ErrorCode:
-        """What the partition becomes if a leader loads it, and is given this new state epoch."""
+        """Returns what the partition becomes if a leader loads it, and is given this new state epoch."""
         stored = self.partitions.get(partition)
         if stored is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -149,7 +156,7 @@ class StoredPartitions:
         return StoredPartition(state, stored.partition_count, leader_epoch, state_epoch, NONE_ID, stored.is_at_latest)
 
     def check(self, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:
-        """NONE if the holder of this state epoch may write."""
+        """Returns NONE if the holder of this state epoch may write."""
         stored = self.partitions.get(partition)
         if stored is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -157,7 +164,7 @@ class StoredPartitions:
         return ErrorCode.NONE if holds else ErrorCode.FENCED_STATE_EPOCH
 
     def written(self, writes: Iterable[EncodedWrite]) -> tuple[list[ErrorCode], Changes]:
-        """The error of each write, and what they change together."""
+        """Returns the error of each write, and what they change together."""
         errors: list[ErrorCode] = []
         changes: dict[TopicIdPartition, StoredPartition] = {}
         for partition, state_epoch, sequence, snapshot, base_sequence in writes:
@@ -178,7 +185,7 @@ class StoredPartitions:
     # --- operators ---
 
     def reset(self, topic: TopicMetadata, number: int, snapshot: bytes) -> StoredPartition:
-        """What a partition becomes if an operator sets its state."""
+        """Returns what a partition becomes if an operator sets its state."""
         stored = self.partitions.get(TopicIdPartition(topic.topic_id, number))
         if stored is None:
             return StoredPartition(snapshot, topic.partition_count)
@@ -190,7 +197,10 @@ def _with_update(stored: StoredPartition, sequence: int, update: bytes) -> Store
 
 
 def _has_same_records(state: bytes | OpenStart, snapshot: bytes) -> bool:
-    """A new leader writes only to store its epoch."""
+    """Returns True if the snapshot says the same about the records as the state.
+
+    A new leader writes only to store its epoch.
+    """
     return isinstance(state, bytes) and decode_snapshot(state)[:2] == decode_snapshot(snapshot)[:2]
 
 
@@ -201,12 +211,12 @@ class StoredReplay:
     """
 
     def __init__(self, name: str) -> None:
-        """`name` is that of the partition of __consumer_offsets, for log lines."""
+        """Begins a replay. `name` is that of the partition of __consumer_offsets, for log lines."""
         self._name = name
         self._values: dict[bytes, bytes] = {}
 
     def replay(self, record: LogRecord) -> bool:
-        """False if the record is of another kind, or has an unknown version."""
+        """Takes up a record. Returns False if it is of another kind, or has an unknown version."""
         if not record.key.startswith(KEY_PREFIX):
             return False
         if record.value is None:
@@ -218,13 +228,14 @@ class StoredReplay:
         return True
 
     def by_group(self) -> dict[str, StoredPartitions]:
-        """After the last record: the attribute `stored` of each group that has share partitions."""
+        """Returns the attribute `stored` of each group that has share partitions. Call it after the last record."""
         groups: dict[str, StoredPartitions] = {}
         for key, value in self._values.items():
             try:
                 if (name := parse_stored_key(key)) is None:
                     continue
-                (group_id, partition), stored = name, self._with_updates(key, parse_stored_value(value))
+                group_id, partition = name
+                stored = self._with_updates(key, parse_stored_value(value))
             except WireError as error:
                 logger.warning("share_partition_skipped partition=%s reason=%s", self._name, error)
                 continue

@@ -53,32 +53,35 @@ class StoredPartition(NamedTuple):
     updates: tuple[bytes, ...] = ()  # encoded; they came after `state`, in this state epoch
 
     def current_state(self) -> bytes | OpenStart:
-        """The state with its updates."""
+        """Returns the state with its updates."""
         if not self.updates or isinstance(self.state, OpenStart):
             return self.state
-        return encode_snapshot(updated(decode_snapshot(self.state), [decode_snapshot(it) for it in self.updates]))
+        return encode_snapshot(
+            updated(decode_snapshot(self.state), [decode_snapshot(update) for update in self.updates])
+        )
 
 
 def stored_record(group_id: str, partition: TopicIdPartition, stored: StoredPartition | None) -> StateRecord:
-    """The record of the last update if there is one, else that of the state, or with None its tombstone."""
+    """Returns the record of the last update if there is one, else that of the state, or with None its tombstone."""
     key = KEY_PREFIX + encoded_string(group_id) + _PARTITION.pack(partition.topic_id.bytes, partition.partition)
     if stored is None:
         return StateRecord(key, None)
     state, partition_count, leader_epoch, state_epoch, sequence, is_at_latest, updates = stored
     if updates:
-        key, state = update_key(key, len(updates)), updates[-1]
+        key = update_key(key, len(updates))
+        state = updates[-1]
     flags = _IS_OPEN * isinstance(state, OpenStart) | _IS_AT_LATEST * is_at_latest
     head = _HEAD.pack(_VALUE_VERSION, state_epoch, leader_epoch, sequence, partition_count, flags)
     return StateRecord(key, head + (state if isinstance(state, bytes) else _OPEN_START.pack(*state)))
 
 
 def update_key(key: bytes, number: int) -> bytes:
-    """`key` is that of the snapshot."""
+    """Returns the key of an update. `key` is that of the snapshot."""
     return key + _UPDATE_NUMBER.pack(number)
 
 
 def parse_stored_key(key: bytes) -> tuple[str, TopicIdPartition] | None:
-    """The group and the partition of a key that begins with `KEY_PREFIX`; None for an update.
+    """Returns the group and the partition of a key that begins with `KEY_PREFIX`; None for an update.
 
     :raises WireError:
     """
@@ -90,12 +93,15 @@ def parse_stored_key(key: bytes) -> tuple[str, TopicIdPartition] | None:
 
 
 def is_known_stored_value(value: bytes) -> bool:
-    """True if `parse_stored_value` knows the version of the value."""
+    """Returns True if `parse_stored_value` knows the version of the value."""
     return len(value) >= _HEAD.size and value[0] << 8 | value[1] == _VALUE_VERSION
 
 
 def parse_stored_value(value: bytes) -> StoredPartition:
-    """:raises WireError: the value is malformed, or of an unknown version."""
+    """Parses the value of a share partition's record.
+
+    :raises WireError: the value is malformed, or of an unknown version.
+    """
     reader = record_reader(value)
     version, state_epoch, leader_epoch, sequence, partition_count, flags = reader.unpack(_HEAD)
     if version != _VALUE_VERSION:

@@ -30,7 +30,7 @@ class AliasedMembers:
         self._member_ids: set[str] = set()
 
     def decide(self, request: ShareHeartbeatRequest, before: Partitions, now: Partitions) -> bool:
-        """True if the response must have aliases: the member holds no partitions, and gets a new topic."""
+        """Returns True if the response must have aliases: the member holds no partitions, and gets a new topic."""
         announced = {} if request.member_epoch == JOIN_EPOCH else before
         holds_none = not announced or request.member_id in self._member_ids
         if holds_none and now.keys() - announced.keys():
@@ -40,11 +40,11 @@ class AliasedMembers:
         return False
 
     def keep_only(self, member_ids: Container[str]) -> None:
-        self._member_ids = {each for each in self._member_ids if each in member_ids}
+        self._member_ids = {member_id for member_id in self._member_ids if member_id in member_ids}
 
 
 def alias_of(topic_id: TopicId) -> TopicId:
-    """The alias of an alias is the topic's id."""
+    """Returns the alias of a topic id. The alias of an alias is the topic's id."""
     return TopicId(int=topic_id.int ^ _ALL_BITS)
 
 
@@ -53,5 +53,5 @@ def with_aliases(partitions: Partitions) -> Partitions:
 
 
 def resolve_alias(asked: TopicId, topic_ids: Container[TopicId]) -> TopicId:
-    """The topic of which `asked` is the alias, or else `asked` itself."""
+    """Returns the topic of which `asked` is the alias, or else `asked` itself."""
     return alias_of(asked) if asked not in topic_ids and alias_of(asked) in topic_ids else asked

@@ -61,8 +61,10 @@ def admit(
 
 
 def _check_member(change: GroupChange, request: StreamsHeartbeatRequest) -> Refused | None:
-    """For every request but a join."""
-    state, member_id, instance_id = change.state, request.member_id, request.group_instance_id
+    """Checks the sender of any request but a join."""
+    state = change.state
+    member_id = request.member_id
+    instance_id = request.group_instance_id
     if instance_id is not None and (
         refusal := check_holder(state.holder_of(instance_id, member_id), member_id, instance_id)
     ):
@@ -84,8 +86,13 @@ def _is_within(owned: Tasks | None, held: CurrentAssignment) -> bool:
 def _take_place(
     change: GroupChange, request: StreamsHeartbeatRequest, max_size: int, dead_id: str | None
 ) -> Refused | None:
-    """A member joins. It may always rejoin; a static member may replace one that has gone."""
-    state, member_id, instance_id = change.state, request.member_id, request.group_instance_id
+    """Finds a place for a member that joins, or returns the refusal.
+
+    It may always rejoin; a static member may replace one that has gone.
+    """
+    state = change.state
+    member_id = request.member_id
+    instance_id = request.group_instance_id
     holder_id = None if instance_id is None else state.holder_of(instance_id, member_id)
     if instance_id is None or holder_id is None:
         if member_id in state.members or len(state.members) < max_size:
@@ -104,7 +111,10 @@ def _take_place(
 def _take_topology(
     change: GroupChange, request: StreamsHeartbeatRequest, topology: Topology, keeps: bool
 ) -> Refused | None:
-    """A member with an older epoch of the topology may stay; it is told that its own is stale."""
+    """Takes the topology of a member that joins, or returns the refusal.
+
+    A member with an older epoch of the topology may stay; it is told that its own is stale.
+    """
     state = change.state
     if state.exists and topology == state.topology:
         return None
@@ -114,7 +124,7 @@ def _take_topology(
     if keeps and state.exists:
         message = f"Topology updates are not supported, as in Kafka. Delete group {state.group_id}, or use another one."
         return Refused(ErrorCode.INVALID_REQUEST, message)
-    if any(state.current(one).member_epoch != LEAVE_FOR_A_WHILE_EPOCH for one in others):
+    if any(state.current(member_id).member_epoch != LEAVE_FOR_A_WHILE_EPOCH for member_id in others):
         return Refused(
             ErrorCode.INVALID_REQUEST,
             f"Topology updates are not supported while group {state.group_id} has members with another topology. "
@@ -127,7 +137,10 @@ def _take_topology(
 
 
 def _updated(known: MemberMetadata | None, request: StreamsHeartbeatRequest) -> MemberMetadata:
-    """The member with all that the request says about it. Its process, endpoint and topology begin with each join."""
+    """Returns the member with all that the request says about it.
+
+    Its process, endpoint and topology begin with each join.
+    """
     member = known or MemberMetadata()
     if request.topology is not None:
         process_id = request.process_id or member.process_id or request.member_id

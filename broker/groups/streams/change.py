@@ -58,21 +58,29 @@ class GroupChange:
             self._start_again(member_id)
 
     def _start_again(self, member_id: str) -> None:
-        """The member has joined from another process, whose other threads may have its tasks as standby tasks."""
+        """Clears a member's current assignment.
+
+        The member has joined from another process, whose other threads may have its tasks as standby tasks.
+        """
         self._add(RecordType.CURRENT, member_id, None)
         self._has_other_tasks = True
 
     def take_over(self, holder_id: str, member_id: str) -> None:
-        """A static member comes back, perhaps under another member id. It has the place and the tasks of the holder."""
+        """Hands a static member's place to its successor, which may have another member id.
+
+        It has the place and the tasks of the holder.
+        """
         state = self.state
-        member, target, held = state.members[holder_id], state.target(holder_id), state.current(holder_id)
+        member = state.members[holder_id]
+        target = state.target(holder_id)
+        held = state.current(holder_id)
         self._forget(holder_id)
         self._add(RecordType.MEMBER, member_id, member)
         self._add(RecordType.TARGET, member_id, target)
         self._add(RecordType.CURRENT, member_id, replace(held, member_epoch=JOIN_EPOCH))
 
     def leave_for_a_while(self, member_id: str) -> None:
-        """The static member keeps its tasks until it comes back or its session ends."""
+        """Lets a static member leave, and keep its tasks until it comes back or its session ends."""
         held = replace(self.state.current(member_id), revoking_active={}, revoking_standby=frozenset())
         self._add(RecordType.CURRENT, member_id, replace(held, member_epoch=LEAVE_FOR_A_WHILE_EPOCH))
         self._end_shutdown()
@@ -87,12 +95,12 @@ class GroupChange:
             self._add(RecordType.TARGET_EPOCH, None, self.state.metadata.epoch)
 
     def _forget(self, member_id: str) -> None:
-        """The order matters to Kafka: the member's own tombstone comes last."""
+        """Adds the member's tombstones. The order matters to Kafka: the member's own tombstone comes last."""
         for record_type in (RecordType.CURRENT, RecordType.TARGET, RecordType.MEMBER):
             self._add(record_type, member_id, None)
 
     def ask_for_shutdown(self, member_id: str) -> None:
-        """All members are told to shut down, until none is left."""
+        """Tells all members to shut down, until none is left."""
         if self.state.metadata.shutdown_by is None:
             logger.info("group_shutdown_requested group=%s member=%s", self.state.group_id, member_id)
             self._add(RecordType.GROUP, None, self.state.metadata._replace(shutdown_by=member_id))
@@ -134,7 +142,7 @@ class GroupChange:
         return self._has_other_tasks and any(target != NO_TASKS for target in self.state.targets.values())
 
     def retarget(self, layout: Layout, settings: GroupSettings, offsets: Mapping[str, TaskOffsets]) -> None:
-        """A new target assignment, if the last one is behind the group's epoch. `offsets` are by member id."""
+        """Computes a new target assignment, if the last one is behind the group's epoch. `offsets` are by member id."""
         state = self.state
         if state.assignment_epoch == state.metadata.epoch:
             return
@@ -148,7 +156,8 @@ class GroupChange:
             )
             for member_id, member in state.members.items()
         }
-        stateful, stateless = layout.tasks(stateful=True), layout.tasks(stateful=False)
+        stateful = layout.tasks(stateful=True)
+        stateless = layout.tasks(stateful=False)
         for member_id, target in assign(members, stateful, stateless, settings.streams_num_standby_replicas).items():
             if target != state.targets.get(member_id):
                 self._add(RecordType.TARGET, member_id, target)
@@ -157,7 +166,10 @@ class GroupChange:
     # --- 3. the member's step ---
 
     def reconcile(self, member_id: str, known_epoch: int, owned: Tasks | None) -> None:
-        """`known_epoch` and `owned` are what the member's heartbeat says."""
+        """Moves a member one step towards its target.
+
+        `known_epoch` and `owned` are what the member's heartbeat says.
+        """
         if owned == NO_TASKS and self.state.current(member_id).previous_member_epoch == JOIN_EPOCH != known_epoch:
             owned = None  # it has got the response to its join, and may still be starting those tasks
         after = reconcile(self.state, member_id, owned)
@@ -165,12 +177,12 @@ class GroupChange:
             self._add(RecordType.CURRENT, member_id, replace(after, previous_member_epoch=known_epoch))
 
     def revoke_all(self, member_id: str, known_epoch: int) -> None:
-        """For test clusters: in place of its step, the member must give up its active tasks."""
+        """Makes the member give up its active tasks in place of its step, for test clusters."""
         held = replace(self.state.current(member_id), previous_member_epoch=known_epoch)
         revoking = replace(held, active={}, revoking_active={**held.revoking_active, **held.active})
         self._add(RecordType.CURRENT, member_id, replace(revoking, state=MemberState.UNREVOKED_TASKS))
 
 
 def tag_names(settings: GroupSettings) -> set[str]:
-    """The client tags over whose values the group spreads the copies of a task."""
+    """Returns the client tags over whose values the group spreads the copies of a task."""
     return set(settings.streams_rack_aware_assignment_tags.split(",")) - {""}

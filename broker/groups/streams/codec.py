@@ -36,7 +36,7 @@ _PORT: Final = struct.Struct(">H")
 
 
 def encoded(group_id: str, record: StreamsRecord) -> StateRecord:
-    """The record as it is written."""
+    """Returns the record as it is written."""
     key = WireWriter()
     key.int16(record.type)
     key.string(group_id)
@@ -51,13 +51,14 @@ def encoded(group_id: str, record: StreamsRecord) -> StateRecord:
 
 
 def parsed(key: bytes, value: bytes | None) -> tuple[str, StreamsRecord] | None:
-    """The group id and the record, whose key must have one of the versions in `RecordType`.
+    """Returns the group id and the record, whose key must have one of the versions in `RecordType`.
 
     :return: None if the version of the value is newer than what is known here.
     :raises WireError: the bytes are not what their version demands.
     """
     reader = record_reader(key)
-    record_type, group_id = RecordType(reader.int16()), reader.string()
+    record_type = RecordType(reader.int16())
+    group_id = reader.string()
     member_id = reader.string() if record_type in _OF_A_MEMBER else None
     if reader.remaining:
         raise WireError(f"{reader.remaining} bytes after a key")
@@ -101,7 +102,7 @@ def _read_pairs(reader: WireReader) -> tuple[tuple[str, str], ...]:
 
 
 def _write_tasks(writer: WireWriter, tasks: Iterable[TaskId]) -> None:
-    """With their epochs, if `tasks` is a mapping."""
+    """Writes tasks, with their epochs if `tasks` is a mapping."""
     grouped = by_subtopology(tasks)
     writer.count(len(grouped))
     for subtopology_id, partitions in grouped.items():
@@ -115,10 +116,11 @@ def _write_tasks(writer: WireWriter, tasks: Iterable[TaskId]) -> None:
 
 
 def _read_tasks(reader: WireReader, member_epoch: int = 0) -> dict[TaskId, int]:
-    """If the record has no epochs for its tasks, the member's epoch is used."""
+    """Reads tasks with their epochs. If the record has no epochs for its tasks, the member's epoch is used."""
     tasks: dict[TaskId, int] = {}
     for _ in range(reader.count()):
-        subtopology_id, partitions = reader.string(), reader.int32_array()
+        subtopology_id = reader.string()
+        partitions = reader.int32_array()
         epochs = _untagged(reader.tagged_fields(), _TAG_ASSIGNMENT_EPOCHS, WireReader.int32_array, ())
         if len(epochs) != len(partitions):
             epochs = (max(member_epoch, 0),) * len(partitions)
@@ -142,7 +144,9 @@ def _write_group(writer: WireWriter, value: GroupMetadata) -> None:
 
 
 def _read_group(reader: WireReader) -> GroupMetadata:
-    epoch, topics_hash, fields = reader.int32(), reader.int64(), reader.tagged_fields()
+    epoch = reader.int32()
+    topics_hash = reader.int64()
+    fields = reader.tagged_fields()
     return GroupMetadata(
         epoch,
         topics_hash,
@@ -208,8 +212,13 @@ def _write_current(writer: WireWriter, value: CurrentAssignment) -> None:
 
 
 def _read_current(reader: WireReader) -> CurrentAssignment:
-    """A state that a newer coordinator has left counts as the one in which the member must report its tasks."""
-    epoch, previous_epoch, number = reader.int32(), reader.int32(), reader.int8()
+    """Reads a current assignment.
+
+    A state that a newer coordinator has left counts as the one in which the member must report its tasks.
+    """
+    epoch = reader.int32()
+    previous_epoch = reader.int32()
+    number = reader.int8()
     state = next((known for known in MemberState if known == number), MemberState.UNREVOKED_TASKS)
     active, standby, _, revoking_active, revoking_standby = (_read_tasks(reader, epoch) for _ in range(5))
     return CurrentAssignment(

@@ -24,11 +24,13 @@ from .topology import TaskId, Tasks
 
 
 def reconcile(state: StreamsGroupState, member_id: str, owned: Tasks | None) -> CurrentAssignment:
-    """The member's assignment after its next step towards the target.
+    """Returns the member's assignment after its next step towards the target.
 
     :param owned: the tasks that its heartbeat reports; None if it reports nothing about them.
     """
-    held, target, epoch = state.current(member_id), state.target(member_id), state.assignment_epoch
+    held = state.current(member_id)
+    target = state.target(member_id)
+    epoch = state.assignment_epoch
     if held.is_reconciled_to(epoch) or _runs_any(owned, held.revoking_active.keys() | held.revoking_standby):
         return held
     active = {task: since for task, since in held.active.items() if task in target.active}
@@ -47,12 +49,15 @@ def reconcile(state: StreamsGroupState, member_id: str, owned: Tasks | None) -> 
 
 
 def _runs_any(owned: Tasks | None, tasks: Set[TaskId]) -> bool:
-    """In either role: it may not have heard that a standby task became active. Without a report it runs them all."""
+    """Returns True if the member runs any of the tasks, in either role.
+
+    It may not have heard that a standby task became active. Without a report it runs them all.
+    """
     return bool(tasks) and (owned is None or not (tasks.isdisjoint(owned.active) and tasks.isdisjoint(owned.standby)))
 
 
 def _free(state: StreamsGroupState, member_id: str, wanted: Tasks) -> Tasks:
-    """The wanted tasks that no other member blocks."""
+    """Returns the wanted tasks that no other member blocks."""
     process_id = state.members[member_id].process_id
     active, standby = wanted
     for other_id, other in state.members.items():

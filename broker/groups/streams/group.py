@@ -153,15 +153,20 @@ class StreamsGroup:
         overdue = self._deadlines.overdue(now_ms)
         fenced = one_batch_of(self.group_id, overdue)
         self._deadlines.postpone(fenced, now_ms)
-        for one in fenced:
-            logger.info("group_member_fenced group=%s member=%s reason=%s", self.group_id, one, overdue[one])
+        for member_id in fenced:
+            logger.info(
+                "group_member_fenced group=%s member=%s reason=%s", self.group_id, member_id, overdue[member_id]
+            )
         if fenced:
             return self._fence(fenced, now_ms)
         waited = self._succession.take_due(now_ms)
         return [] if waited is None else self._decide_waiting(*waited, now_ms)
 
     def _decide_waiting(self, ticket: Ticket, waited: Successor[StreamsHeartbeatRequest], now_ms: int) -> Effects:
-        """If a repetition of the join has succeeded, this one is outdated: it reports that the member has no tasks."""
+        """Decides a join that has waited.
+
+        If a repetition of the join has succeeded, this one is outdated: it reports that the member has no tasks.
+        """
         if waited.request.member_id in self._state.members:
             return [Reply(ticket, StreamsHeartbeatResult(ErrorCode.COORDINATOR_NOT_AVAILABLE))]
         return self._decide(waited.request, ticket, now_ms, (), waited.asked_ms)
@@ -172,7 +177,8 @@ class StreamsGroup:
         return self._write(change, now_ms)
 
     def _set_deadlines(self, member_id: str, now_ms: int) -> None:
-        member, held = self._state.members.get(member_id), self._state.current(member_id)
+        member = self._state.members.get(member_id)
+        held = self._state.current(member_id)
         timed = None
         if member is None:
             self._succession.gone(member_id)
@@ -188,7 +194,7 @@ class StreamsGroup:
     # --- the protocol ---
 
     def metadata_changed(self, topics: TopicsView, now_ms: int) -> Effects:
-        """As in Kafka, the next heartbeat takes the change into account."""
+        """Notes the new topics. As in Kafka, the next heartbeat takes the change into account."""
         self._heartbeats.topics_changed(topics)
         return []
 
@@ -213,7 +219,8 @@ class StreamsGroup:
         if holder_id is not None and now_ms < dead_from_ms:
             self._succession.wait(ticket, Successor(request, asked_ms, dead_from_ms))
             return []
-        change, member_id = GroupChange(self._state), request.member_id
+        change = GroupChange(self._state)
+        member_id = request.member_id
         refusal = admit(change, request, self._max_size, holder_id, self._keeps_topology)
         if refusal is not None:
             return [Reply(ticket, StreamsHeartbeatResult(*refusal))]
@@ -229,7 +236,7 @@ class StreamsGroup:
         return self._pending.then(self._write(change, now_ms, before), ticket, result, StreamsHeartbeatResult)
 
     def _dead_holder(self, request: StreamsHeartbeatRequest, asked_ms: int) -> tuple[str | None, int]:
-        """The static member whose place a join wants, if it seems to have died, and when that is certain."""
+        """Returns the static member whose place a join wants, if it seems to have died, and when that is certain."""
         if request.member_epoch != JOIN_EPOCH or request.group_instance_id is None:
             return None, 0
         holder_id = self._state.holder_of(request.group_instance_id, request.member_id)
@@ -239,29 +246,38 @@ class StreamsGroup:
         return (None, 0) if dead_from_ms is None else (holder_id, dead_from_ms)
 
     def leave(self, request: LeaveRequest, ticket: Ticket, now_ms: int) -> Effects:
-        """Administrators remove members with LeaveGroup."""
-        found = [(member, self._leaving_member(member)) for member in request.members]
-        removed = {one for _, one in found if isinstance(one, str)}
-        errors = tuple((member, one if isinstance(one, ErrorCode) else ErrorCode.NONE) for member, one in found)
+        """Removes the members that an administrator's LeaveGroup names."""
+        resolved = [(member, self._leaving_member(member)) for member in request.members]
+        removed = {outcome for _, outcome in resolved if isinstance(outcome, str)}
+        errors = tuple(
+            (member, outcome if isinstance(outcome, ErrorCode) else ErrorCode.NONE) for member, outcome in resolved
+        )
         appends = self._fence(removed, now_ms) if removed else []
         return self._pending.then(appends, ticket, LeaveResult(ErrorCode.NONE, errors), LeaveResult)
 
     def _leaving_member(self, leaving: LeavingMember) -> str | ErrorCode:
-        member_id, instance_id = leaving.member_id, leaving.group_instance_id
+        member_id = leaving.member_id
+        instance_id = leaving.group_instance_id
         holder_id = None if instance_id is None else self._state.holder_of(instance_id)
         return member_to_remove(member_id, instance_id, member_id in self._state.members, holder_id)
 
     def member_timeouts(self, now_ms: int) -> list[MemberTimeouts]:
-        """For test clusters."""
-        session_ms, timeouts = self._session_ms, []
+        """Returns the time left for each member, for test clusters."""
+        session_ms = self._session_ms
+        timeouts = []
         for member_id, member in self._state.members.items():
             left_ms = (self._deadlines.session_end_ms(member_id) or now_ms + session_ms) - now_ms
             timeouts.append(MemberTimeouts(member_id, member.client_id, left_ms, session_ms - left_ms))
         return timeouts
 
     def force_rebalance(self, now_ms: int) -> Effects:
-        """For test clusters. A new epoch alone would move no task, so each member must give up its active ones."""
-        self._heartbeats.must_revoke_all = {one for one, held in self._state.assignments.items() if held.active}
+        """Begins a rebalance although nothing has changed, for test clusters.
+
+        A new epoch alone would move no task, so each member must give up its active ones.
+        """
+        self._heartbeats.must_revoke_all = {
+            member_id for member_id, held in self._state.assignments.items() if held.active
+        }
         change = GroupChange(self._state)
         change.bump()
         return self._write(change, now_ms)
@@ -269,7 +285,9 @@ class StreamsGroup:
     # --- offsets ---
 
     def check_offset_commit(self, request: OffsetCommitRequest, now_ms: int) -> ErrorCode:
-        """NONE, UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH. Others may commit in transactions, or if there is no member.
+        """Returns NONE, UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH.
+
+        Others may commit in transactions, or if there is no member.
 
         An earlier epoch is valid for the tasks that the member has had since then, as a commit may cross the heartbeat
         that takes it to its next epoch. Unlike in Kafka, even its current epoch is not valid for the tasks of others.
@@ -280,7 +298,9 @@ class StreamsGroup:
         if request.member_id not in self._state.members:
             return ErrorCode.UNKNOWN_MEMBER_ID
         held = self._state.current(request.member_id)
-        is_good = epoch <= held.member_epoch and all(self._may_commit(held, one, epoch) for one in request.offsets)
+        is_good = epoch <= held.member_epoch and all(
+            self._may_commit(held, offset, epoch) for offset in request.offsets
+        )
         return ErrorCode.NONE if is_good else ErrorCode.STALE_MEMBER_EPOCH
 
     def _may_commit(self, held: CurrentAssignment, offset: OffsetToCommit, epoch: int) -> bool:
@@ -319,7 +339,8 @@ class StreamsGroup:
         return DescribedGroup.not_classic(self.group_id, self.type)
 
     def described_streams_group(self) -> DescribedStreamsGroup:
-        beats, assignor_name = self._heartbeats, self._settings.of(self.group_id).streams_assignor_name
+        beats = self._heartbeats
+        assignor_name = self._settings.of(self.group_id).streams_assignor_name
         layout = beats.layout_of(self._state)
         return reports.described(self._state, layout, assignor_name, beats.offsets, beats.end_offsets)
 

@@ -18,7 +18,7 @@ from .topology import TASKS_MAX, Subtopology, Topology
 
 
 def check_request(request: StreamsHeartbeatRequest) -> Refused | None:
-    """None if the request is valid."""
+    """Returns the refusal for an invalid request, or None."""
     wrong = _wrong_field(request) or _wrong_size(request)
     if wrong is not None:
         return Refused(ErrorCode.INVALID_REQUEST, wrong)
@@ -57,7 +57,10 @@ def _wrong_in_join(request: StreamsHeartbeatRequest) -> str | None:
 
 
 def _wrong_size(request: StreamsHeartbeatRequest) -> str | None:
-    """What the group keeps must fit into records, and into memory."""
+    """Returns what is too large in the request, or None.
+
+    What the group keeps must fit into records, and into memory.
+    """
     texts = [
         ("MemberId", request.member_id),
         ("InstanceId", request.group_instance_id),
@@ -77,7 +80,7 @@ def _wrong_size(request: StreamsHeartbeatRequest) -> str | None:
 
 
 def _mistakes(topology: Topology) -> Iterator[str]:
-    """Only the first one counts: later checks rely on the earlier ones."""
+    """Yields the mistakes. Only the first one counts: later checks rely on the earlier ones."""
     if topology.epoch < 0:
         yield "The epoch of the topology can't be negative."
     if max(len(topology.subtopologies), len(topology.topic_names)) > TASKS_MAX:

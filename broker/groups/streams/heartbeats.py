@@ -38,8 +38,10 @@ class Heartbeats:
         self._changed_ms: int | None = None  # None: before this coordinator loaded the group
 
     def topics_changed(self, topics: TopicsView) -> None:
-        """The next heartbeat takes them into account."""
-        self._topics, self._layout, self._endpoints = topics, None, None
+        """Notes the new topics. The next heartbeat takes them into account."""
+        self._topics = topics
+        self._layout = None
+        self._endpoints = None
 
     def layout_of(self, state: StreamsGroupState) -> Layout:
         if self._layout is None or self._layout.topology is not state.topology:
@@ -47,7 +49,7 @@ class Heartbeats:
         return self._layout
 
     def appended(self, before: StreamsGroupState, after: StreamsGroupState, now_ms: int) -> None:
-        """A change is in the log."""
+        """Takes up a change that is in the log."""
         if after.assignment_epoch != before.assignment_epoch:
             is_first = not after.members or self.layout_of(after).problem is not None
             self._assigned_ms = None if is_first else now_ms
@@ -88,7 +90,9 @@ class Heartbeats:
         return self._result(request, before, change.state, settings, now_ms)
 
     def _step(self, request: StreamsHeartbeatRequest, change: GroupChange) -> None:
-        member_id, epoch, owned = request.member_id, request.member_epoch, request.owned
+        member_id = request.member_id
+        epoch = request.member_epoch
+        owned = request.owned
         if member_id in self.must_revoke_all and (owned is None or owned.active):
             change.revoke_all(member_id, epoch)
         else:
@@ -96,7 +100,7 @@ class Heartbeats:
         self.must_revoke_all.discard(member_id)
 
     def _may_assign(self, settings: GroupSettings, now_ms: int) -> bool:
-        """False during the initial delay, and within streams.assignment.interval.ms of the last one (KIP-1263)."""
+        """Returns False in the initial delay, and within streams.assignment.interval.ms of the last one (KIP-1263)."""
         is_due = self._assigned_ms is None or now_ms - self._assigned_ms >= settings.streams_assignment_interval_ms
         return is_due and now_ms >= self._delayed_until_ms
 
@@ -108,8 +112,10 @@ class Heartbeats:
         settings: GroupSettings,
         now_ms: int,
     ) -> StreamsHeartbeatResult:
-        member_id, layout = request.member_id, self.layout_of(after)
-        held, endpoints = after.current(member_id), self._endpoints_of(after)
+        member_id = request.member_id
+        layout = self.layout_of(after)
+        held = after.current(member_id)
+        endpoints = self._endpoints_of(after)
         # A member reports its tasks when it joins and after every error, so also after a response that was lost.
         has_changed = after is not before and held.assigned != before.current(member_id).assigned
         return StreamsHeartbeatResult(
@@ -134,7 +140,10 @@ class Heartbeats:
         return self._endpoints[1]
 
     def _interval_ms(self, layout: Layout, configured_ms: int, now_ms: int) -> int:
-        """Short while the group changes. It grows by doubling, because Kafka Streams logs each new value."""
+        """Returns the heartbeat interval, which is short while the group changes.
+
+        It grows by doubling, because Kafka Streams logs each new value.
+        """
         if layout.problem is not None and layout.problem.code in _NO_HURRY:
             return configured_ms
         steps = -(-self._pace.interval_ms(self._changed_ms, configured_ms, now_ms) // SHORTEST_MS)
@@ -142,6 +151,13 @@ class Heartbeats:
 
 
 def _within(topology: Topology, offsets: TaskOffsets) -> TaskOffsets:
-    """The offsets for its subtopologies. They share its strings, so long ids take no more memory."""
-    ids = {one: one for one in topology.input_topics}
-    return {TaskId(ids[one], partition): offset for (one, partition), offset in offsets.items() if one in ids}
+    """Returns the offsets that belong to the topology's subtopologies.
+
+    They share its strings, so long ids take no more memory.
+    """
+    ids = {subtopology_id: subtopology_id for subtopology_id in topology.input_topics}
+    return {
+        TaskId(ids[subtopology_id], partition): offset
+        for (subtopology_id, partition), offset in offsets.items()
+        if subtopology_id in ids
+    }

@@ -35,7 +35,7 @@ class Layout:
     missing: tuple[InternalTopic, ...] = ()  # to be created, with their partition counts
 
     def tasks(self, *, stateful: bool) -> list[TaskId]:
-        """The stateful tasks, or the stateless ones."""
+        """Returns the stateful tasks, or the stateless ones."""
         return [
             TaskId(part.subtopology_id, partition)
             for part in (self.topology.subtopologies if self.problem is None else ())
@@ -44,15 +44,15 @@ class Layout:
         ]
 
     def partitions_of(self, tasks: Iterable[TaskId]) -> tuple[TopicPartition, ...]:
-        """The partitions that these tasks read when they are active, sorted."""
+        """Returns the partitions that these tasks read when they are active, sorted."""
         inputs = self.topology.input_topics
-        found = {
+        partitions = {
             TopicPartition(name, partition)
             for subtopology_id, partition in tasks
             for name in inputs.get(subtopology_id, ())
             if partition < self.partition_counts.get(name, 0)
         }
-        return tuple(sorted(found))
+        return tuple(sorted(partitions))
 
 
 class _WrongCountsError(Exception):
@@ -60,10 +60,10 @@ class _WrongCountsError(Exception):
 
 
 def lay_out(topology: Topology, topics: TopicsView) -> Layout:
-    """The topology must have passed `check_request`."""
-    found = [topic for name in sorted(topology.topic_names) if (topic := topics.topic(name)) is not None]
-    existing = {topic.name: topic.partition_count for topic in found}
-    text = " ".join(f"{topic.name} {topic.topic_id} {topic.partition_count}" for topic in found)
+    """Lays a topology out on the current topics. The topology must have passed `check_request`."""
+    known_topics = [topic for name in sorted(topology.topic_names) if (topic := topics.topic(name)) is not None]
+    existing = {topic.name: topic.partition_count for topic in known_topics}
+    text = " ".join(f"{topic.name} {topic.topic_id} {topic.partition_count}" for topic in known_topics)
     topics_hash = int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), signed=True)
     if absent := topology.source_topics - existing.keys():
         problem = Status(StatusCode.MISSING_SOURCE_TOPICS, f"Source topics {_listed(absent)} are missing.")
@@ -81,7 +81,7 @@ def lay_out(topology: Topology, topics: TopicsView) -> Layout:
 
 
 def input_counts(topology: Topology, source_counts: Mapping[str, int]) -> dict[str, int]:
-    """The partition counts of source and repartition topics. Those that no records can reach are left out."""
+    """Returns the partition counts of source and repartition topics. Those that no records can reach are left out."""
     counts = {name: source_counts[name] for name in topology.source_topics}
     counts |= {name: topic.partitions for name, topic in topology.internal_topics.items() if topic.partitions}
     done: set[str] = set()
@@ -125,14 +125,17 @@ def _partition_counts(topology: Topology, existing: Mapping[str, int]) -> dict[s
 
 
 def _no_wider_than_changelogs(part: Subtopology, counts: Mapping[str, int]) -> dict[str, int]:
-    """A task would wait forever to restore a partition that a source topic, which serves as its changelog, lacks."""
+    """Limits the counts to those of the changelogs.
+
+    A task would wait forever to restore a partition that a source topic, which serves as its changelog, lacks.
+    """
     limits = [counts[topic.name] for topic in part.changelog_topics if topic.name in part.source_topics]
     flexible = (topic.name for topic in part.repartition_source_topics if not topic.partitions)
     return {name: min(counts[name], *limits) for name in flexible} if limits else {}
 
 
 def _copartitioned(part: Subtopology, group: CopartitionGroup, counts: Mapping[str, int]) -> dict[str, int]:
-    """The counts of the group's repartition topics."""
+    """Returns the counts of the group's repartition topics."""
     repartitions = [part.repartition_source_topics[index] for index in group.repartition_source_topics]
     fixed = [part.source_topics[index] for index in group.source_topics]
     fixed += [topic.name for topic in repartitions if topic.partitions]

@@ -87,7 +87,7 @@ class CurrentAssignment:
         return Tasks(frozenset((*self.active, *self.revoking_active)), self.standby | self.revoking_standby)
 
     def active_since(self, task: TaskId) -> int | None:
-        """The member epoch since which it has held the active task; None if it does not hold it."""
+        """Returns the member epoch since which it has held the active task; None if it does not hold it."""
         return self.active.get(task, self.revoking_active.get(task))
 
     def is_reconciled_to(self, target_epoch: int) -> bool:

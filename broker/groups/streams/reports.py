@@ -24,21 +24,26 @@ class EndpointMap(NamedTuple):
 
 
 def endpoint_map(state: StreamsGroupState, layout: Layout) -> EndpointMap:
-    """The epoch is a checksum. A counter would begin again at a new coordinator, and members could miss a change."""
+    """Returns the partitions that each endpoint serves.
+
+    The epoch is a checksum. A counter would begin again at a new coordinator, and members could miss a change.
+    """
     tasks: dict[Endpoint, tuple[set[TaskId], set[TaskId]]] = {}
     for member_id, member in state.members.items():
         if member.endpoint is not None:
             active, standby = tasks.setdefault(member.endpoint, (set(), set()))
             active.update(state.current(member_id).active)
             standby.update(state.current(member_id).standby)
-    endpoints = tuple(EndpointPartitions(one, *map(layout.partitions_of, tasks[one])) for one in sorted(tasks))
+    endpoints = tuple(
+        EndpointPartitions(endpoint, *map(layout.partitions_of, tasks[endpoint])) for endpoint in sorted(tasks)
+    )
     return EndpointMap(1 + crc32(repr(endpoints).encode()) // 4 if endpoints else 0, endpoints)
 
 
 def statuses(
     state: StreamsGroupState, member_id: str, layout: Layout, settings: GroupSettings, *, is_delayed: bool
 ) -> Iterator[Status]:
-    """The statuses that apply to the member now."""
+    """Yields the statuses that apply to the member now."""
     member = state.members[member_id]
     if member.topology_epoch < state.topology.epoch:
         detail = (
@@ -65,7 +70,7 @@ def described(
     offsets: Mapping[str, TaskOffsets],
     end_offsets: Mapping[str, TaskOffsets],
 ) -> DescribedStreamsGroup:
-    """For StreamsGroupDescribe. The offsets are by member id."""
+    """Describes the group for StreamsGroupDescribe. The offsets are by member id."""
     members = tuple(
         DescribedStreamsMember(
             member_id=member_id,

@@ -54,10 +54,12 @@ class StreamsGroupState:
         return self.assignments.get(member_id, _NOTHING_HELD)
 
     def holder_of(self, instance_id: str, likely_id: str = "") -> str | None:
-        """The id of the static member with this instance id. It is found at once if it is `likely_id`."""
+        """Returns the id of the static member with this instance id. It is found at once if it is `likely_id`."""
         if likely_id in self.members and self.members[likely_id].instance_id == instance_id:
             return likely_id
-        return next((one for one, member in self.members.items() if member.instance_id == instance_id), None)
+        return next(
+            (member_id for member_id, member in self.members.items() if member.instance_id == instance_id), None
+        )
 
     def copy(self) -> StreamsGroupState:
         return replace(self, members=dict(self.members), targets=dict(self.targets), assignments=dict(self.assignments))
@@ -81,7 +83,7 @@ class StreamsGroupState:
         return {RecordType.CURRENT: self.assignments, RecordType.TARGET: self.targets, RecordType.MEMBER: self.members}
 
     def tombstones(self) -> Iterator[StreamsRecord]:
-        """The records that delete all of the group, in the order that Kafka's loader expects."""
+        """Yields the records that delete all of the group, in the order that Kafka's loader expects."""
         for record_type, values in self._by_member().items():
             yield from (StreamsRecord(record_type, member_id, None) for member_id in values)
         for record_type in (RecordType.TARGET_EPOCH, RecordType.TOPOLOGY, RecordType.GROUP):

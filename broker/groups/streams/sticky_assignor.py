@@ -30,13 +30,19 @@ class AssignorMember(NamedTuple):
 def assign(
     members: Mapping[str, AssignorMember], stateful: Sequence[TaskId], stateless: Sequence[TaskId], standbys: int
 ) -> dict[str, Tasks]:
-    """The target assignment, by member id. There must be members. `standbys` is the number for each stateful task."""
+    """Returns the target assignment, by member id.
+
+    There must be members. `standbys` is the number for each stateful task.
+    """
     assignment = _Assignment(members, {*stateful, *stateless})
     assignment.add_active(stateful)
     assignment.add_active(stateless)
     for _ in range(min(standbys, len(assignment.threads) - 1)):
         assignment.add_standby(stateful)
-    return {one: Tasks(frozenset(assignment.active[one]), frozenset(assignment.standby[one])) for one in members}
+    return {
+        member_id: Tasks(frozenset(assignment.active[member_id]), frozenset(assignment.standby[member_id]))
+        for member_id in members
+    }
 
 
 class _Assignment:
@@ -44,26 +50,30 @@ class _Assignment:
 
     def __init__(self, members: Mapping[str, AssignorMember], tasks: Set[TaskId]) -> None:
         self._members = dict(sorted(members.items()))
-        self.active: dict[str, list[TaskId]] = {one: [] for one in members}
-        self.standby: dict[str, list[TaskId]] = {one: [] for one in members}
+        self.active: dict[str, list[TaskId]] = {member_id: [] for member_id in members}
+        self.standby: dict[str, list[TaskId]] = {member_id: [] for member_id in members}
         self.threads: dict[str, list[str]] = {}  # member ids by process
         for member_id, member in self._members.items():
             self.threads.setdefault(member.process_id, []).append(member_id)
-        self._owners = {task: one for one, member in self._members.items() for task in member.last.active}
+        self._owners = {task: member_id for member_id, member in self._members.items() for task in member.last.active}
         self._with_state = self._members_with_state(tasks)
         self._copies: defaultdict[TaskId, list[str]] = defaultdict(list)  # the members that have a task in any role
         self._loads: Counter[str] = Counter()  # tasks by process
         self._by_load = [(0.0, process) for process in sorted(self.threads)]  # a heap; loads in it may be too low
 
     def _members_with_state(self, tasks: Set[TaskId]) -> dict[TaskId, list[str]]:
-        """For each task: members with a standby task, then the threads of the processes with the highest offsets."""
+        """Ranks the members for each task: those with a standby task, then threads of processes with the highest
+        offsets.
+        """
         ranks: defaultdict[TaskId, dict[str, tuple[bool, int]]] = defaultdict(dict)
         for threads in self.threads.values():
-            offsets = {task: offset for one in threads for task, offset in self._members[one].offsets.items()}
-            standbys = {task: one for one in threads for task in self._members[one].last.standby}
+            offsets = {
+                task: offset for member_id in threads for task, offset in self._members[member_id].offsets.items()
+            }
+            standbys = {task: member_id for member_id in threads for task in self._members[member_id].last.standby}
             for task in (offsets.keys() | standbys.keys()) & tasks:
-                for one in threads:
-                    ranks[task][one] = (standbys.get(task) == one, offsets.get(task, 0))
+                for member_id in threads:
+                    ranks[task][member_id] = (standbys.get(task) == member_id, offsets.get(task, 0))
         return {task: sorted(rank, key=rank.__getitem__, reverse=True) for task, rank in ranks.items()}
 
     def add_active(self, tasks: Sequence[TaskId]) -> None:
@@ -73,7 +83,10 @@ class _Assignment:
 
         def place(order: Iterable[TaskId], choose: Callable[[TaskId], Iterable[str | None]]) -> None:
             for task in (task for task in order if task in left):
-                member_id = next((one for one in choose(task) if one is not None and quota.has_room(one)), None)
+                member_id = next(
+                    (member_id for member_id in choose(task) if member_id is not None and quota.has_room(member_id)),
+                    None,
+                )
                 if member_id is not None:
                     quota.take(member_id)
                     self._give(task, member_id, self.active)
@@ -86,23 +99,34 @@ class _Assignment:
         place(tasks, lambda _: (self._least_loaded(quota.has_room),))
 
     def _claims(self, tasks: Sequence[TaskId]) -> dict[TaskId, float]:
-        """For each task: how far the neediest process with its state, besides the owner's, is below its share."""
-        process_of = {one: member.process_id for one, member in self._members.items()}
+        """Returns per task how far the neediest process with its state, besides the owner's, is below its share."""
+        process_of = {member_id: member.process_id for member_id, member in self._members.items()}
         owning = {task: process_of.get(self._owners.get(task, "")) for task in tasks}
         kept = Counter(owning.values())
         share = (self._loads.total() + len(tasks)) / len(self._members)
-        lack = {one: share * len(threads) - self._loads[one] - kept[one] for one, threads in self.threads.items()}
-        others = ({process_of[one] for one in self._with_state.get(task, ())} - {owning[task]} for task in tasks)
-        return {task: max([0, *map(lack.__getitem__, found)]) for task, found in zip(tasks, others, strict=True)}
+        lack = {
+            process_id: share * len(threads) - self._loads[process_id] - kept[process_id]
+            for process_id, threads in self.threads.items()
+        }
+        others = (
+            {process_of[member_id] for member_id in self._with_state.get(task, ())} - {owning[task]} for task in tasks
+        )
+        return {
+            task: max([0, *map(lack.__getitem__, process_ids)]) for task, process_ids in zip(tasks, others, strict=True)
+        }
 
     def add_standby(self, tasks: Sequence[TaskId]) -> None:
         """Adds one standby copy of each task."""
         load_max = -(-(self._loads.total() + len(tasks)) // len(self._members))
         left = []
         for task in tasks:
-            for one in (self._owners.get(task), *self._with_state.get(task, ())):
-                if one is not None and self._load(one) < load_max and self._is_apart(task, one, by_tags=True):
-                    self._give(task, one, self.standby)
+            for member_id in (self._owners.get(task), *self._with_state.get(task, ())):
+                if (
+                    member_id is not None
+                    and self._load(member_id) < load_max
+                    and self._is_apart(task, member_id, by_tags=True)
+                ):
+                    self._give(task, member_id, self.standby)
                     break
             else:
                 left.append(task)
@@ -110,14 +134,14 @@ class _Assignment:
             self._give(task, self._place_for_standby(task), self.standby)
 
     def _place_for_standby(self, task: TaskId) -> str:
-        found = self._least_loaded(lambda one: self._is_apart(task, one, by_tags=True))
-        if found is None:
-            found = self._least_loaded(lambda one: self._is_apart(task, one, by_tags=False))
-        assert found is not None, "there are more processes than copies"
-        return found
+        chosen = self._least_loaded(lambda candidate: self._is_apart(task, candidate, by_tags=True))
+        if chosen is None:
+            chosen = self._least_loaded(lambda candidate: self._is_apart(task, candidate, by_tags=False))
+        assert chosen is not None, "there are more processes than copies"
+        return chosen
 
     def _is_apart(self, task: TaskId, member_id: str, *, by_tags: bool) -> bool:
-        """True if the member shares no process, and no value of a tag, with those that have the task."""
+        """Returns True if the member shares no process, and no value of a tag, with those that have the task."""
         member = self._members[member_id]
         return not any(
             other.process_id == member.process_id or (by_tags and other.tags & member.tags)
@@ -125,19 +149,20 @@ class _Assignment:
         )
 
     def _least_loaded(self, accepts: Callable[[str], bool]) -> str | None:
-        """The least loaded acceptable member of the least loaded process that has one."""
-        passed, found = [], None
-        while found is None and self._by_load:
+        """Returns the least loaded acceptable member of the least loaded process that has one."""
+        passed = []
+        chosen = None
+        while chosen is None and self._by_load:
             load, process = heapq.heappop(self._by_load)
             actual = self._loads[process] / len(self.threads[process])
             if actual > load:
                 heapq.heappush(self._by_load, (actual, process))
                 continue
             passed.append((load, process))
-            found = min(filter(accepts, self.threads[process]), key=self._load, default=None)
+            chosen = min(filter(accepts, self.threads[process]), key=self._load, default=None)
         for entry in passed:
             heapq.heappush(self._by_load, entry)
-        return found
+        return chosen
 
     def _load(self, member_id: str) -> int:
         return len(self.active[member_id]) + len(self.standby[member_id])
@@ -152,7 +177,8 @@ class _Quota:
     """Members get equally many active tasks. The remainder is spread over the processes by size, one per member."""
 
     def __init__(self, members: Mapping[str, AssignorMember], active: Mapping[str, list[TaskId]], more: int) -> None:
-        self._members, self._active = members, active
+        self._members = members
+        self._active = active
         self._base, self._rest = divmod(sum(map(len, active.values())) + more, len(members))
         sizes = Counter(member.process_id for member in members.values())
         self._rest_of = {process: -(-self._rest * size // len(members)) for process, size in sizes.items()}
@@ -167,7 +193,7 @@ class _Quota:
         return self._rest > 0 and self._rest_of[self._members[member_id].process_id] > 0
 
     def take(self, member_id: str) -> None:
-        """Call it before the member is given a task."""
+        """Counts a task against the quota. Call it before the member is given the task."""
         if len(self._active[member_id]) == self._base:
             self._use_rest(member_id)
 

@@ -106,7 +106,7 @@ class Topology:
 
 
 def by_subtopology(tasks: Iterable[TaskId]) -> dict[str, list[int]]:
-    """The partition numbers for each subtopology, in ascending order, as messages and records list tasks."""
+    """Returns the partition numbers for each subtopology, in ascending order, as messages and records list tasks."""
     grouped: dict[str, list[int]] = {}
     for subtopology_id, partition in sorted(tasks):
         grouped.setdefault(subtopology_id, []).append(partition)

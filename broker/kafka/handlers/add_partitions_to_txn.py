@@ -76,7 +76,7 @@ def _partitions(topics: Sequence[Any]) -> Sequence[TransactionPartition]:
 
 
 def _known(errors: Sequence[ErrorCode], context: RequestContext, verify_only: bool = False) -> Sequence[ErrorCode]:
-    """The errors as this version has them."""
+    """Returns the errors as this version has them."""
     if verify_only and context.api_version >= _ABORTABLE_VERSION:
         abortable = {ErrorCode.INVALID_TXN_STATE: ErrorCode.TRANSACTION_ABORTABLE}
         return [abortable.get(error, error) for error in errors]
@@ -84,7 +84,8 @@ def _known(errors: Sequence[ErrorCode], context: RequestContext, verify_only: bo
 
 
 def _results(topics: Sequence[Any], errors: Sequence[ErrorCode], context: RequestContext) -> tuple[Any, ...]:
-    schema, left = context.schema, iter(errors)
+    schema = context.schema
+    left = iter(errors)
     return tuple(
         schema.AddPartitionsToTxnTopicResult(
             name=topic.name,

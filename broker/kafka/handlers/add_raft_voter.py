@@ -23,7 +23,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
 
 
 async def change_voters(context: RequestContext, command: Command, cluster_id: str | None, timeout_ms: int) -> Any:
-    """Has the quorum changed, if the client means this cluster."""
+    """Asks the controllers to change the quorum, if the client means this cluster."""
     if not context.allows(Operation.ALTER, ResourceType.CLUSTER):
         error, message = ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ""
     elif cluster_id is not None and cluster_id != context.broker.image().cluster_id:

@@ -48,7 +48,8 @@ async def handle(request: Any, context: RequestContext) -> Any:
 def _response(
     request: Any, context: RequestContext, error: ErrorCode, message: str, outcomes: list[tuple[ErrorCode, str]]
 ) -> Any:
-    schema, remaining = context.schema, iter(outcomes)
+    schema = context.schema
+    remaining = iter(outcomes)
     topics = [
         schema.ReassignableTopicResponse(
             name=topic.name,

@@ -22,7 +22,9 @@ async def handle(request: Any, context: RequestContext) -> Any:
     for directory in request.dirs:
         for topic in directory.topics:
             wanted.setdefault(topic.name, {}).update(dict.fromkeys(topic.partitions, directory.path))
-    schema, results, time_slice = context.schema, [], TimeSlice()
+    schema = context.schema
+    results = []
+    time_slice = TimeSlice()
     for topic, paths in wanted.items():
         partitions = []
         for number, path in paths.items():

@@ -17,9 +17,9 @@ from ..messages import NO_THROTTLE
 async def handle(request: Any, context: RequestContext) -> Any:
     """Returns an error code for each partition, or one for the whole group and no partitions."""
     resets = [
-        PartitionReset(topic.topic_name, each.partition_index, Snapshot(each.start_offset))
+        PartitionReset(topic.topic_name, partition.partition_index, Snapshot(partition.start_offset))
         for topic in request.topics
-        for each in topic.partitions
+        for partition in topic.partitions
     ]
     result = await context.share_offsets.alter(request.group_id, resets)
     outcomes = iter(result.outcomes)
@@ -40,8 +40,8 @@ def _topic(asked: Any, outcomes: list[Outcome], context: RequestContext) -> Any:
         topic_id=None if topic is None else topic.topic_id,
         partitions=tuple(
             context.schema.AlterShareGroupOffsetsResponsePartition(
-                partition_index=each.partition_index, error_code=error, error_message=message or None
+                partition_index=partition.partition_index, error_code=error, error_message=message or None
             )
-            for each, (error, message) in zip(asked.partitions, outcomes, strict=True)
+            for partition, (error, message) in zip(asked.partitions, outcomes, strict=True)
         ),
     )

@@ -19,11 +19,12 @@ from .shared.fields import error_message
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Decides each user by itself. Responds once this broker has the new credentials in its metadata."""
-    users = dict.fromkeys(each.name for each in (*request.deletions, *request.upsertions))
+    users = dict.fromkeys(change.name for change in (*request.deletions, *request.upsertions))
     command = AlterScramCredentialsCommand(
         upsertions=map(_upsertion, request.upsertions),
         deletions=[
-            security_pb2.ScramCredential(user=each.name, mechanism=each.mechanism) for each in request.deletions
+            security_pb2.ScramCredential(user=deletion.name, mechanism=deletion.mechanism)
+            for deletion in request.deletions
         ],
     )
     response = await context.commands.submit(Command(alter_scram_credentials=command), TIMEOUT_MS)
@@ -31,7 +32,9 @@ async def handle(request: Any, context: RequestContext) -> Any:
         error = ErrorCode.of(response.error_code)
         return _response(context, [(user, error, response.error_message) for user in users])
     altered = response.alter_scram_credentials.users
-    return _response(context, [(each.user, ErrorCode.of(each.error_code), each.error_message) for each in altered])
+    return _response(
+        context, [(outcome.user, ErrorCode.of(outcome.error_code), outcome.error_message) for outcome in altered]
+    )
 
 
 def _upsertion(wanted: Any) -> security_pb2.ScramCredential:

@@ -46,7 +46,7 @@ _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
 
 def handle(request: Any, context: RequestContext) -> bytes:
-    """A response with an error lists no APIs."""
+    """Returns the served APIs. A response with an error lists no APIs."""
     version = context.api_version
     if version >= 3 and (error := _error(request, context)):
         return encode_error(version, error)
@@ -55,9 +55,10 @@ def handle(request: Any, context: RequestContext) -> bytes:
 
 
 def _error(request: Any, context: RequestContext) -> ErrorCode:
-    """INVALID_REQUEST if the request is malformed, and REBOOTSTRAP_REQUIRED if it is meant for another broker."""
+    """Returns INVALID_REQUEST for a malformed request, and REBOOTSTRAP_REQUIRED if it is meant for another broker."""
     software = request.client_software_name, request.client_software_version
-    cluster_id, node_id = get(request, "cluster_id", None), get(request, "node_id", NONE_ID)
+    cluster_id = get(request, "cluster_id", None)
+    node_id = get(request, "node_id", NONE_ID)
     if not all(map(_SOFTWARE.fullmatch, software)) or (cluster_id is None) != (node_id == NONE_ID):
         return ErrorCode.INVALID_REQUEST
     if cluster_id is not None and (cluster_id, node_id) != (
@@ -69,18 +70,23 @@ def _error(request: Any, context: RequestContext) -> ErrorCode:
 
 
 def encode_error(version: int, error: ErrorCode, apis: Iterable[Api] = ()) -> bytes:
-    """A response with an error, and with no APIs except these."""
+    """Returns a response with an error, and with no APIs except these."""
     return encoded(_response(version, error, apis))
 
 
 def unsupported_version() -> bytes:
-    """The response to an unsupported version of ApiVersions: it lists the supported ones, in version 0 (KIP-511)."""
+    """Returns the response to an unsupported version of ApiVersions: it lists the supported ones, in version 0
+    (KIP-511).
+    """
     return encode_error(0, ErrorCode.UNSUPPORTED_VERSION, (APIS[API_VERSIONS_KEY],))
 
 
 @lru_cache(maxsize=16)
 def _encode_all(version: int, metadata_version: int, metadata_end_offset: int) -> bytes:
-    """Most connections begin with this response, and encoding it takes as long as the rest of a login."""
+    """Encodes the list of all APIs.
+
+    Most connections begin with this response, and encoding it takes as long as the rest of a login.
+    """
     features = _features(version, metadata_version, metadata_end_offset) if version >= 3 else {}
     return encoded(_response(version, ErrorCode.NONE, APIS.values(), **features))
 

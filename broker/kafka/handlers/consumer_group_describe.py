@@ -31,15 +31,15 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 
 
 def _group(group: DescribedConsumerGroup, asked: bool, context: RequestContext) -> Any:
-    found = group.error is ErrorCode.NONE
+    exists = group.error is ErrorCode.NONE
     operations = NOT_ASKED
-    if asked and found:
+    if asked and exists:
         operations = operations_of(context.rights, ResourceType.GROUP, group.group_id)
     return context.schema.DescribedGroup(
         error_code=group.error,
         error_message=group.message or None,
         group_id=group.group_id,
-        group_state=group.state.value if found else "",
+        group_state=group.state.value if exists else "",
         group_epoch=group.group_epoch,
         assignment_epoch=group.assignment_epoch,
         assignor_name=group.assignor_name,

@@ -67,12 +67,12 @@ def _asked(request: Any, context: RequestContext) -> ConsumerGroupHeartbeatReque
 
 
 def _new_member_id() -> str:
-    """A random id in the form of Kafka's Uuid: 22 characters of Base64."""
+    """Returns a random id in the form of Kafka's Uuid: 22 characters of Base64."""
     return base64.urlsafe_b64encode(uuid.uuid4().bytes).rstrip(b"=").decode()
 
 
 def _owned(topics: Any) -> Partitions | None:
-    """The partitions that the member reports, by topic.
+    """Returns the partitions that the member reports, by topic.
 
     If a topic is named twice, the partitions of both entries count. The zero topic id belongs to no topic.
     """

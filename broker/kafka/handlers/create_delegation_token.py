@@ -38,7 +38,7 @@ def handle(request: Any, context: RequestContext) -> Any:
 
 
 def _error(request: Any, owner: str, context: RequestContext) -> ErrorCode:
-    """Kafka's brokers check the request before its controllers say that tokens are switched off."""
+    """Returns the error. Kafka's brokers check the request before its controllers say that tokens are switched off."""
     error = token_error(context.client)
     if error is ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED:
         return error

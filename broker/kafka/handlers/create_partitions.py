@@ -51,7 +51,10 @@ async def handle(request: Any, context: RequestContext) -> Any:
 
 
 def _growing(topic: Any, first_partition: int) -> CreatePartitionsTopic:
-    """The command for one topic. Kafka's request does not number the new partitions: they follow the existing ones."""
+    """Returns the command for one topic.
+
+    Kafka's request does not number the new partitions: they follow the existing ones.
+    """
     return CreatePartitionsTopic(
         name=topic.name,
         count=topic.count,

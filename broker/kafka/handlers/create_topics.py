@@ -56,7 +56,8 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         for name in creatable if response.error_code else ():
             refused = _refused(context, name, ErrorCode.of(response.error_code), response.error_message)
             results[name] = encoded(refused)
-        settings, time_slice = _Settings(context), TimeSlice()
+        settings = _Settings(context)
+        time_slice = TimeSlice()
         for created in response.create_topics.topics:
             results[created.name] = encoded(_response(context, created, creatable[created.name], settings))
             await time_slice.pause()
@@ -70,7 +71,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 
 
 def _error(topic: Any, times_named: int) -> tuple[ErrorCode, str] | None:
-    """The error that the broker finds before it asks the controllers, or None."""
+    """Returns the error that the broker finds before it asks the controllers, or None."""
     if times_named > 1:
         return ErrorCode.INVALID_REQUEST, "Duplicate topic name."
     if topic.name == CLUSTER_METADATA_TOPIC:
@@ -113,7 +114,7 @@ class _Settings:
         self._known: dict[Hashable, tuple[Any, ...]] = {}
 
     def of(self, overrides: Mapping[str, str], replication_factor: int) -> tuple[Any, ...]:
-        """The settings of a topic that has these overrides."""
+        """Returns the settings of a topic that has these overrides."""
         likeness = replication_factor, frozenset(overrides.items())
         settings = self._known.get(likeness)
         if settings is None:

@@ -62,12 +62,12 @@ async def handle(request: Any, context: RequestContext) -> Any:
         for topic in deletable if response.error_code else ():
             results[topic] = _response(context, topic, ErrorCode.of(response.error_code), response.error_message)
         for topic, outcome in zip(deletable, response.delete_topics.topics, strict=False):
-            found = TopicId(bytes=outcome.topic_id) if outcome.topic_id else None
+            topic_id = TopicId(bytes=outcome.topic_id) if outcome.topic_id else None
             name = topic.name
             error_code = ErrorCode.of(outcome.error_code)
             if name is None and error_code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                name = outcome.name or (None if found is None else names.get(found))
-            results[topic] = _response(context, _Named(name, found), error_code, outcome.error_message)
+                name = outcome.name or (None if topic_id is None else names.get(topic_id))
+            results[topic] = _response(context, _Named(name, topic_id), error_code, outcome.error_message)
     return make(
         context.schema.DeleteTopicsResponse,
         throttle_time=NO_THROTTLE,
@@ -82,15 +82,18 @@ def _named(request: Any, version: int) -> list[_Named]:
 
 
 def _named_both_ways(context: RequestContext, times_named: Counter[_Named]) -> dict[_Named, _Named]:
-    """Topics that the request names once by name and once by id. They are not deleted: one entry may be a mistake."""
+    """Returns topics that the request names once by name and once by id.
+
+    They are not deleted: one entry may be a mistake.
+    """
     topics = context.broker.image().topics
     both_ways = {}
     for topic, times in times_named.items():
-        found = None if topic.name is None or topic.topic_id is not None else topics.get(topic.name)
-        if found is not None and times == 1:
-            by_id = _Named(None, found.topic_id)
+        existing = None if topic.name is None or topic.topic_id is not None else topics.get(topic.name)
+        if existing is not None and times == 1:
+            by_id = _Named(None, existing.topic_id)
             if by_id in times_named:
-                both_ways[topic] = both_ways[by_id] = _Named(topic.name, found.topic_id)
+                both_ways[topic] = both_ways[by_id] = _Named(topic.name, existing.topic_id)
     return both_ways
 
 

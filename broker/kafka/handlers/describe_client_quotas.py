@@ -37,7 +37,7 @@ def handle(request: Any, context: RequestContext) -> Any:
 
 
 def _problem(components: Any) -> tuple[ErrorCode, str] | None:
-    """The error of a filter that makes no sense."""
+    """Returns the error of a filter that makes no sense."""
     types = [component.entity_type for component in components]
     unknown = next((kind for kind in types if kind not in _TYPES), None)
     if unknown is not None:

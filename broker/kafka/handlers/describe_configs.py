@@ -41,9 +41,11 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     head = WireWriter(context.api_version >= FLEXIBLE)
     head.int32(0)  # throttle time
     head.count(len(wanted))
-    parts, size_bytes = [head.getvalue()], 0
+    parts = [head.getvalue()]
+    size_bytes = 0
     rights = context.rights
-    results, time_slice = _Results(request, context), TimeSlice()
+    results = _Results(request, context)
+    time_slice = TimeSlice()
     for kind, name, keys in wanted:
         if refusal := rights.settings_error(kind, name):
             part = results.refused(kind, name, refusal, refusal.message)
@@ -69,7 +71,7 @@ class _Results:
         self._of_topics: dict[Hashable, EncodedConfigs] = {}
 
     def describe(self, kind: int, name: str, keys: frozenset[str]) -> bytes:
-        """The result for one resource, with only the settings in `keys`, or with all if `keys` is empty."""
+        """Returns the result for one resource, with only the settings in `keys`, or with all if `keys` is empty."""
         likeness = _likeness(self._image, name) if kind == CONFIG_RESOURCE_TOPIC else None
         configs = self._of_topics.get(likeness)
         if configs is None:
@@ -87,7 +89,7 @@ class _Results:
         return self._result(kind, name, [config for key, config in configs if not keys or key in keys])
 
     def refused(self, kind: int, name: str, error: ErrorCode, message: str) -> bytes:
-        """The result for a resource that is answered with an error."""
+        """Returns the result for a resource that is answered with an error."""
         return self._result(kind, name, (), error, message)
 
     def _result(
@@ -105,7 +107,7 @@ class _Results:
 
 
 def _likeness(image: MetadataImage, name: str) -> Hashable | None:
-    """A key that is equal for topics with equal settings. None if there is no topic of this name."""
+    """Returns a key that is equal for topics with equal settings. None if there is no topic of this name."""
     topic = image.topics.get(name)
     if topic is None:
         return None

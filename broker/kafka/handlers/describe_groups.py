@@ -68,7 +68,7 @@ def _group(group: DescribedGroup, asked: bool, context: RequestContext) -> Any:
 
 
 def _error(group: DescribedGroup, version: int) -> tuple[ErrorCode, str | None]:
-    """The error and its message. The error of a missing group depends on the version."""
+    """Returns the error and its message. The error of a missing group depends on the version."""
     absent = group.error is ErrorCode.GROUP_ID_NOT_FOUND
     absent = absent or (group.error is ErrorCode.NONE and group.state is GroupState.DEAD)
     if absent and version < _NOT_FOUND_VERSION:

@@ -47,17 +47,17 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         wanted = {(topic.topic, partition) for topic in request.topics for partition in topic.partitions}
     directories = context.broker.log_dirs.directories
     # All at once, so that a log which is being moved is in exactly one of them.
-    listed = [[] if each.manager is None else _logs_in(context, each.manager) for each in directories]
+    listed = [[] if directory.manager is None else _logs_in(context, directory.manager) for directory in directories]
     result.count(len(directories))
     for directory, logs in zip(directories, listed, strict=True):
-        named = [each for each in logs if wanted is None or each[0].topic_partition in wanted]
+        named = [entry for entry in logs if wanted is None or entry[0].topic_partition in wanted]
         await _write_directory(result, context, directory, named)
     result.tags(NO_TAGS)
     return result.getvalue()
 
 
 def _logs_in(context: RequestContext, manager: LogManager) -> list[_Entry]:
-    futures = [(each.log, each) for each in context.broker.log_dirs.mover.future_logs(manager)]
+    futures = [(future_log.log, future_log) for future_log in context.broker.log_dirs.mover.future_logs(manager)]
     return [*((log, None) for log in manager.logs.values()), *futures]
 
 

@@ -27,7 +27,8 @@ async def handle(request: Any, context: RequestContext) -> bytes:
     wanted: dict[str, dict[int, None]] = {}
     for topic in request.topics:
         wanted.setdefault(topic.name, {}).update(dict.fromkeys(topic.partition_indexes))
-    result, time_slice = WireWriter(flexible=True), TimeSlice()
+    result = WireWriter(flexible=True)
+    time_slice = TimeSlice()
     result.int32(0)  # throttle time
     result.count(len(wanted))
     for name, partitions in wanted.items():
@@ -48,11 +49,11 @@ async def _write_partition(
     if message is not None:
         error = ErrorCode.INVALID_TOPIC_EXCEPTION
     else:
-        found = context.partitions.active_producers(topic_partition)
-        if isinstance(found, ErrorCode):
-            error = found
+        active = context.partitions.active_producers(topic_partition)
+        if isinstance(active, ErrorCode):
+            error = active
         else:
-            producers = found
+            producers = active
     result.int32(topic_partition.partition)
     result.int16(error)
     result.nullable_string(message)

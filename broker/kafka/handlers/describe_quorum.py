@@ -99,7 +99,7 @@ def _voter(schema: Any, node: QuorumNode) -> Any:
 
 
 def _nodes(schema: Any, quorum: DescribeQuorumResponse) -> tuple[Any, ...]:
-    """Each id once: a controller that replaces another one has its id, and follows before it votes."""
+    """Returns each node once. A controller that replaces another one has its id, and follows before it votes."""
     by_id = {node.controller_id: node for node in (*quorum.nodes, *quorum.observers)}
     return tuple(_node(schema, node) for node in by_id.values())
 

@@ -33,10 +33,12 @@ async def _group(group: Any, context: RequestContext) -> Any:
         )
     result = await context.share_offsets.describe(group.group_id, wanted)
     if result.error is ErrorCode.GROUP_ID_NOT_FOUND:
-        result = DescribedOffsets(ErrorCode.NONE, "", tuple(DescribedPartition(*each) for each in wanted or ()))
+        result = DescribedOffsets(
+            ErrorCode.NONE, "", tuple(DescribedPartition(*partition) for partition in wanted or ())
+        )
     by_topic: dict[str, list[DescribedPartition]] = {}
-    for each in result.partitions:
-        by_topic.setdefault(each.topic, []).append(each)
+    for partition in result.partitions:
+        by_topic.setdefault(partition.topic, []).append(partition)
     return context.schema.DescribeShareGroupOffsetsResponseGroup(
         group_id=group.group_id,
         error_code=result.error,
@@ -46,21 +48,28 @@ async def _group(group: Any, context: RequestContext) -> Any:
 
 
 def _topic(name: str, partitions: list[DescribedPartition], context: RequestContext) -> Any:
-    """Only a topic that the group knows is shown with its id: the client may have no right to the others."""
-    topic = context.broker.image().topics.get(name) if any(each.is_known for each in partitions) else None
+    """Describes one topic.
+
+    Only a topic that the group knows is shown with its id: the client may have no right to the others.
+    """
+    topic = context.broker.image().topics.get(name) if any(partition.is_known for partition in partitions) else None
     return context.schema.DescribeShareGroupOffsetsResponseTopic(
         topic_name=name,
         topic_id=None if topic is None else topic.topic_id,
         partitions=tuple(
             make(
                 context.schema.DescribeShareGroupOffsetsResponsePartition,
-                partition_index=each.partition,
-                start_offset=NONE_ID if (seen := each.progress or each.snapshot) is None else seen.start_offset,
-                leader_epoch=topic.partitions[each.partition].leader_epoch if topic and each.is_known else NONE_ID,
-                lag=NONE_ID if each.progress is None else each.progress.lag,
-                error_code=each.error,
-                error_message=each.error.message or None,
+                partition_index=partition.partition,
+                start_offset=NONE_ID
+                if (seen := partition.progress or partition.snapshot) is None
+                else seen.start_offset,
+                leader_epoch=topic.partitions[partition.partition].leader_epoch
+                if topic and partition.is_known
+                else NONE_ID,
+                lag=NONE_ID if partition.progress is None else partition.progress.lag,
+                error_code=partition.error,
+                error_message=partition.error.message or None,
             )
-            for each in partitions
+            for partition in partitions
         ),
     )

@@ -28,7 +28,8 @@ PARTITIONS_MAX: Final = 2_000
 
 async def handle(request: Any, context: RequestContext) -> bytes:
     """Responds with one page of the requested topics, or of all topics."""
-    image, cursor = context.broker.image(), request.cursor
+    image = context.broker.image()
+    cursor = request.cursor
     all_topics = not request.topics
     names: AbstractSet[str] = set(image.topics) if all_topics else {topic.name for topic in request.topics}
     visible = names
@@ -103,7 +104,7 @@ class _Page:
         self._topics.append(result.getvalue())
 
     def response(self) -> bytes:
-        """The encoded response."""
+        """Returns the encoded response."""
         result = WireWriter(flexible=True)
         result.int32(0)  # throttle time
         result.count(len(self._topics))

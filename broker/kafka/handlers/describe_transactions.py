@@ -17,7 +17,8 @@ _NUMBERS: Final = struct.Struct(">iqqh")  # time-out, start, producer id, produc
 async def handle(request: Any, context: RequestContext) -> bytes:
     """Answers each id separately, in the order of the request. An id that is named twice is described once."""
     described = await context.transactions.describe(tuple(dict.fromkeys(request.transactional_ids)))
-    result, time_slice = WireWriter(flexible=True), TimeSlice()
+    result = WireWriter(flexible=True)
+    time_slice = TimeSlice()
     result.int32(0)  # throttle time
     result.count(len(described))
     for transaction in described:

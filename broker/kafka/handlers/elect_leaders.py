@@ -31,7 +31,9 @@ async def handle(request: Any, context: RequestContext) -> Any:
     )
     if response.error_code:
         error = ErrorCode.of(response.error_code)
-        return _response(context, error, [(*each, error, response.error_message) for each in dict.fromkeys(named)])
+        return _response(
+            context, error, [(*partition, error, response.error_message) for partition in dict.fromkeys(named)]
+        )
     return _response(
         context,
         ErrorCode.NONE,

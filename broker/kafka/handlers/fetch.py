@@ -42,7 +42,11 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
     request = read_request(frame, position, context.api_version, context.entries_max)
     if request.replica_id >= 0:
         return write_response(
-            context, request, ErrorCode.NONE, NO_SESSION, [(each, NOT_READABLE) for each in request.partitions]
+            context,
+            request,
+            ErrorCode.NONE,
+            NO_SESSION,
+            [(partition, NOT_READABLE) for partition in request.partitions],
         )
     session = session_of(request, context)
     if session.error:
@@ -73,14 +77,16 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
 
 def session_of(request: FetchRequest, context: RequestContext) -> FetchContext:
     """Applies the request to the fetch session of its client."""
-    sessions, client, now_ms = context.broker.fetch_sessions, context.client, context.broker.clock.monotonic_ms()
+    sessions = context.broker.fetch_sessions
+    client = context.client
+    now_ms = context.broker.clock.monotonic_ms()
     return sessions.context(request, context.api_version, now_ms, client.principal, context.entries_max, client.owner)
 
 
 def fetch_of(
     wanted: Sequence[FetchPartition], request: FetchRequest, context: RequestContext
 ) -> tuple[Fetch, Mapping[int, FetchOutcome]]:
-    """What to read, and the outcomes of the partitions with an unknown topic id by their places in `wanted`."""
+    """Returns what to read, and the outcomes of the partitions with an unknown topic id by their places in `wanted`."""
     broker = context.broker
     topic_names = broker.image().topic_names
     by_id = context.api_version >= TOPIC_IDS
@@ -107,9 +113,11 @@ def fetch_of(
     config = broker.config
     share_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
     max_bytes = max(0, min(request.max_bytes, config.fetch_bytes_max, share_bytes))
-    first, throttle = 0, context.throttle
+    first = 0
+    throttle = context.throttle
     if throttle is not None:
-        first, max_bytes = throttle.first_partition(len(partitions)), throttle.limit_fetch(max_bytes)
+        first = throttle.first_partition(len(partitions))
+        max_bytes = throttle.limit_fetch(max_bytes)
     fetch = Fetch(
         partitions,
         max_wait_ms=limit_wait(request.max_wait_ms),

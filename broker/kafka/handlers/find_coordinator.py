@@ -47,15 +47,15 @@ async def handle(request: Any, context: RequestContext) -> Any:
     key_type = get(request, "key_type", _GROUP)
     await wait_for_failure_detection(context)
     if context.api_version < _BATCHED_VERSION:
-        found = await _find(request.key, key_type, context)
+        coordinator = await _find(request.key, key_type, context)
         return make(
             schema.FindCoordinatorResponse,
             throttle_time=NO_THROTTLE,
-            error_code=found.error,
-            error_message=found.message,
-            node_id=found.node_id,
-            host=found.host,
-            port=found.port,
+            error_code=coordinator.error,
+            error_message=coordinator.message,
+            node_id=coordinator.node_id,
+            host=coordinator.host,
+            port=coordinator.port,
         )
     keys = request.coordinator_keys
     if len(keys) > KEYS_MAX:
@@ -66,13 +66,13 @@ async def handle(request: Any, context: RequestContext) -> Any:
     coordinators = tuple(
         schema.Coordinator(
             key=key,
-            node_id=found.node_id,
-            host=found.host,
-            port=found.port,
-            error_code=found.error,
-            error_message=found.message,
+            node_id=coordinator.node_id,
+            host=coordinator.host,
+            port=coordinator.port,
+            error_code=coordinator.error,
+            error_message=coordinator.message,
         )
-        for key, found in zip(keys, all_found, strict=True)
+        for key, coordinator in zip(keys, all_found, strict=True)
     )
     return make(schema.FindCoordinatorResponse, throttle_time=NO_THROTTLE, coordinators=coordinators)
 
@@ -93,14 +93,14 @@ async def _find(key: str, key_type: int, context: RequestContext) -> _Coordinato
 async def _locate(
     key: str, find: Callable[[str], Awaitable[BrokerId | ErrorCode]], context: RequestContext
 ) -> _Coordinator:
-    found = await find(key)
+    node_id = await find(key)
     # client case: wait-for-new-coordinator
-    while not isinstance(found, ErrorCode) and await context.broker.lost_leaders.wait_for_successor(found):
-        found = await find(key)
-    if isinstance(found, ErrorCode):
-        return _Coordinator(found, found.message)
-    endpoint = endpoint_of(context.broker.image().brokers.get(found), context.listener)
+    while not isinstance(node_id, ErrorCode) and await context.broker.lost_leaders.wait_for_successor(node_id):
+        node_id = await find(key)
+    if isinstance(node_id, ErrorCode):
+        return _Coordinator(node_id, node_id.message)
+    endpoint = endpoint_of(context.broker.image().brokers.get(node_id), context.listener)
     if endpoint is None:
         error = ErrorCode.COORDINATOR_NOT_AVAILABLE
         return _Coordinator(error, error.message)
-    return _Coordinator(ErrorCode.NONE, None, found, endpoint.host, endpoint.port)
+    return _Coordinator(ErrorCode.NONE, None, node_id, endpoint.host, endpoint.port)

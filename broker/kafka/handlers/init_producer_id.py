@@ -26,7 +26,8 @@ _FENCED_VERSION: Final = 4
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Responds with an id and an epoch, or with an error."""
-    producer_id, epoch = get(request, "producer_id", NONE_ID), get(request, "producer_epoch", NONE_ID)
+    producer_id = get(request, "producer_id", NONE_ID)
+    epoch = get(request, "producer_epoch", NONE_ID)
     if (producer_id == NONE_ID) != (epoch == NONE_ID) or request.transactional_id == "":
         result = ProducerResult(ErrorCode.INVALID_REQUEST)
     elif request.transactional_id is None:
@@ -54,7 +55,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
 
 
 async def _without_transactions(context: RequestContext) -> ProducerResult:
-    """An id from this broker's block."""
+    """Returns a producer id from this broker's block."""
     refusal = context.transactions.idempotence_error()
     if refusal:
         return ProducerResult(refusal)

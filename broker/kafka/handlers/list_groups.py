@@ -46,6 +46,9 @@ def _group(group: ListedGroup, context: RequestContext) -> Any:
 
 
 def _words(asked: Iterable[str], known: type[Enum]) -> tuple[str, ...]:
-    """The names in `asked`, spelled as in `known`. Their case does not matter, and unknown names stay unchanged."""
+    """Returns the names in `asked`, spelled as in `known`.
+
+    Their case does not matter, and unknown names stay unchanged.
+    """
     spelled = {str(word.value).lower(): str(word.value) for word in known}
     return tuple(dict.fromkeys(spelled.get(word.strip().lower(), word) for word in asked))

@@ -53,7 +53,8 @@ _SINCE_VERSION: Final = {
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Answers each partition separately. A partition that is named twice is refused."""
-    schema, time_slice = context.schema, TimeSlice()
+    schema = context.schema
+    time_slice = TimeSlice()
     times_named = Counter(
         (topic.name, partition.partition_index) for topic in request.topics for partition in topic.partitions
     )
@@ -69,7 +70,8 @@ async def handle(request: Any, context: RequestContext) -> Any:
 
 
 async def _response(context: RequestContext, request: Any, topic: str, partition: Any, times_named: int) -> Any:
-    timestamp, find = partition.timestamp, partial(_find, context, request, topic, partition)
+    timestamp = partition.timestamp
+    find = partial(_find, context, request, topic, partition)
     offsets: tuple[int, ...] = ()
     if times_named > 1:
         outcome = ListOffsetOutcome(ErrorCode.INVALID_REQUEST)
@@ -82,15 +84,15 @@ async def _response(context: RequestContext, request: Any, topic: str, partition
     error = outcome.error
     if error is ErrorCode.OFFSET_NOT_AVAILABLE and context.api_version < 5:
         error = ErrorCode.LEADER_NOT_AVAILABLE
-    found = error is ErrorCode.NONE
+    has_offset = error is ErrorCode.NONE
     return make(
         context.schema.ListOffsetsPartitionResponse,
         partition_index=partition.partition_index,
         error_code=error,
         old_style_offsets=offsets,
-        timestamp=number(outcome.timestamp) if found else NONE_ID,
-        offset=number(outcome.offset) if found else NONE_ID,
-        leader_epoch=number(outcome.leader_epoch) if found and outcome.offset is not None else NONE_ID,
+        timestamp=number(outcome.timestamp) if has_offset else NONE_ID,
+        offset=number(outcome.offset) if has_offset else NONE_ID,
+        leader_epoch=number(outcome.leader_epoch) if has_offset and outcome.offset is not None else NONE_ID,
     )
 
 
@@ -108,7 +110,7 @@ async def _find(context: RequestContext, request: Any, topic: str, partition: An
 async def _old_style_offsets(
     find: Callable[[int], Awaitable[ListOffsetOutcome]], timestamp: int, count_max: int
 ) -> tuple[ListOffsetOutcome, tuple[int, ...]]:
-    """For version 0: an outcome with the error, and up to `count_max` offsets."""
+    """Returns an outcome with the error, and up to `count_max` offsets, for version 0."""
     # The end comes first, so that a record that arrives during the search is not skipped.
     outcome = await find(min(timestamp, LATEST_TIMESTAMP))
     if timestamp >= 0 and not outcome.error:

@@ -20,7 +20,8 @@ from ..messages import get
 async def handle(request: Any, context: RequestContext) -> bytes:
     """Lists the ids that pass all filters. An empty filter accepts all of them."""
     listed = await _list(request, context)
-    result, time_slice = WireWriter(flexible=True), TimeSlice()
+    result = WireWriter(flexible=True)
+    time_slice = TimeSlice()
     result.int32(0)  # throttle time
     result.int16(listed.error)
     result.array(listed.unknown_states, result.string)

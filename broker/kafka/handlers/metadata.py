@@ -53,7 +53,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
         return await _response(request, context, image, sorted(visible), ())
     if context.api_version < 12 and any(topic.name is None or get(topic, "topic_id", None) for topic in asked):
         return _refused(request, context)
-    ids = dict.fromkeys(found for topic in asked if (found := _id_of(topic, context)) is not None)
+    ids = dict.fromkeys(topic_id for topic in asked if (topic_id := _id_of(topic, context)) is not None)
     if ids:
         image = admin.image()
         known = {wanted: name for wanted in ids if (name := image.topic_names.get(wanted)) is not None}
@@ -63,7 +63,7 @@ async def handle(request: Any, context: RequestContext) -> bytes:
             context,
             image,
             [name for name in known.values() if name in visible],
-            [each for each in ids if each not in known],
+            [topic_id for topic_id in ids if topic_id not in known],
             hidden_ids=[wanted for wanted, name in known.items() if name not in visible],
         )
     names = list(dict.fromkeys(topic.name for topic in asked if topic.name is not None))
@@ -79,18 +79,18 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 
 
 def _lost_leader(asked: Sequence[Any], context: RequestContext) -> BrokerId | None:
-    """A leader of these topics that is being replaced at the moment: see `LostLeaders`."""
+    """Returns a leader of these topics that is being replaced at the moment: see `LostLeaders`."""
     lost = context.broker.lost_leaders.recent()
     if not lost:
         return None
     image = context.broker.image()
-    topics = (image.topics.get(_name_of(each, context)) for each in asked)
+    topics = (image.topics.get(_name_of(wanted, context)) for wanted in asked)
     leaders = (partition.leader for topic in topics if topic for partition in topic.partitions)
     return next((leader for leader in leaders if leader in lost), None)
 
 
 def _id_of(asked: Any, context: RequestContext) -> TopicId | None:
-    """The id of a topic that a client asks for, or None if it asks by name."""
+    """Returns the id of a topic that a client asks for, or None if it asks by name."""
     wanted = topic_id(get(asked, "topic_id", None))
     # client case: topic-of-alias
     if wanted is not None and context.library is ClientLibrary.LIBRDKAFKA:
@@ -99,13 +99,13 @@ def _id_of(asked: Any, context: RequestContext) -> TopicId | None:
 
 
 def _name_of(asked: Any, context: RequestContext) -> str:
-    """The name of a topic that a client asks for, or "" if there is no topic with this id."""
+    """Returns the name of a topic that a client asks for, or "" if there is no topic with this id."""
     wanted = _id_of(asked, context)
     return asked.name or "" if wanted is None else context.broker.image().topic_names.get(wanted, "")
 
 
 def _visible(context: RequestContext, names: Collection[str], *, audited: bool = True) -> Collection[str]:
-    """The topics that the client may know of. Asked before it is looked up whether they exist."""
+    """Returns the topics that the client may know of. Asked before it is looked up whether they exist."""
     rights = context.rights
     return names if rights.is_free else rights.topics(Operation.DESCRIBE, names, audited=audited)
 
@@ -120,11 +120,11 @@ async def _response(
     hidden_ids: Iterable[TopicId] = (),
 ) -> bytes:
     encoded = _encoded_topics(request, context, image)
-    found = [image.topics[name] for name in names if name in image.topics]
-    topics = await encoded.topics(found)
+    existing = [image.topics[name] for name in names if name in image.topics]
+    topics = await encoded.topics(existing)
     rights = context.rights
     if not rights.is_free and get(request, "include_topic_authorized_operations", False):
-        operations = [operations_of(rights, ResourceType.TOPIC, topic.name) for topic in found]
+        operations = [operations_of(rights, ResourceType.TOPIC, topic.name) for topic in existing]
         topics = list(map(encoded.with_operations, topics, operations))
     time_slice = TimeSlice()
     for name in names:
@@ -186,7 +186,7 @@ def _just_crashed(context: RequestContext, image: MetadataImage) -> dict[BrokerI
 
 
 def _brokers_to_ask(context: RequestContext, image: MetadataImage) -> dict[BrokerId, Endpoint]:
-    """The live brokers, or only this one while all are fenced.
+    """Returns the live brokers, or only this one while all are fenced.
 
     librdkafka closes its connections to all brokers that the response does not name. If it names none, librdkafka
     starts again from its bootstrap servers, and may then never send another request (seen with 2.16.0).

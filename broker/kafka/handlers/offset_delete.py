@@ -11,7 +11,7 @@ from ..messages import NO_THROTTLE, make
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Returns an error code for each partition, or one for the whole group and no partitions."""
-    partitions = [(topic.name, each.partition_index) for topic in request.topics for each in topic.partitions]
+    partitions = [(topic.name, partition.partition_index) for topic in request.topics for partition in topic.partitions]
     result = await context.groups.delete_offsets(request.group_id, partitions)
     schema = context.schema
     errors = iter(result.errors)
@@ -24,8 +24,10 @@ async def handle(request: Any, context: RequestContext) -> Any:
             schema.OffsetDeleteResponseTopic(
                 name=topic.name,
                 partitions=tuple(
-                    schema.OffsetDeleteResponsePartition(partition_index=each.partition_index, error_code=next(errors))
-                    for each in topic.partitions
+                    schema.OffsetDeleteResponsePartition(
+                        partition_index=partition.partition_index, error_code=next(errors)
+                    )
+                    for partition in topic.partitions
                 ),
             )
             for topic in topics

@@ -60,7 +60,8 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 
     :raises ReconnectError: librdkafka has asked the wrong broker
     """
-    version, time_slice = context.api_version, TimeSlice()
+    version = context.api_version
+    time_slice = TimeSlice()
     require_stable = get(request, "require_stable", False)
     written = WireWriter(version >= _FLEXIBLE)
     if version >= _THROTTLE_VERSION:
@@ -85,16 +86,16 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 
 
 def _by_id(groups: Iterable[Any]) -> dict[str, Any]:
-    """Each group once; None for a group with two different entries."""
-    found: dict[str, Any] = {}
+    """Returns each group once; None for a group with two different entries."""
+    by_id: dict[str, Any] = {}
     for group in groups:
-        if found.setdefault(group.group_id, group) != group:
-            found[group.group_id] = None
-    return found
+        if by_id.setdefault(group.group_id, group) != group:
+            by_id[group.group_id] = None
+    return by_id
 
 
 async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _Fetched:
-    """`asked` is a group, or a request for a single one."""
+    """Fetches the offsets of one group. `asked` is a group, or a request for a single one."""
     if asked is None:
         return _Fetched(_INVALID)
     names = _names(asked, context)
@@ -122,7 +123,7 @@ async def _fetch(asked: Any, require_stable: bool, context: RequestContext) -> _
 
 
 def _names(asked: Any, context: RequestContext) -> list[str | None]:
-    """The names of the requested topics; None for an unknown topic id."""
+    """Returns the names of the requested topics; None for an unknown topic id."""
     topics = asked.topics or ()
     if context.api_version < _TOPIC_ID_VERSION:
         return [str(topic.name) for topic in topics]
@@ -131,7 +132,10 @@ def _names(asked: Any, context: RequestContext) -> list[str | None]:
 
 
 def _with_errors_of_partitions(request: Any, fetched: _Fetched) -> _Fetched:
-    """Clients of versions 0 and 1 look for errors only at each partition."""
+    """Repeats the group's error for each partition.
+
+    Clients of versions 0 and 1 look for errors only at each partition.
+    """
     error = fetched.response.error
     if error is ErrorCode.NONE:
         return fetched
@@ -162,7 +166,7 @@ async def _write(
 
 
 def _topics(asked: Any, fetched: _Fetched, context: RequestContext) -> Iterator[Any]:
-    """The topics in the order of the request; none if the whole group has an error."""
+    """Yields the topics in the order of the request; none if the whole group has an error."""
     result, names = fetched
     if result.error is not ErrorCode.NONE:
         return iter(())
@@ -190,7 +194,7 @@ def _topics(asked: Any, fetched: _Fetched, context: RequestContext) -> Iterator[
 
 
 def _of_topic(committed: CommittedOffset, topic_id: TopicId | None) -> CommittedOffset:
-    """The offset, or none if it was committed for another topic of the same name."""
+    """Returns the offset, or none if it was committed for another topic of the same name."""
     if topic_id is None or committed.topic_id in (None, topic_id):
         return committed
     return CommittedOffset(committed.topic, committed.partition, None)
@@ -202,9 +206,9 @@ def _all(kind: Any, offsets: Iterable[CommittedOffset], context: RequestContext)
             kind,
             name=name,
             topic_id=topic_id,
-            partitions=tuple(_partition(each, context) for each in of_topic),
+            partitions=tuple(_partition(offset, context) for offset in of_topic),
         )
-        for (name, topic_id), of_topic in groupby(offsets, key=lambda each: (each.topic, each.topic_id))
+        for (name, topic_id), of_topic in groupby(offsets, key=lambda offset: (offset.topic, offset.topic_id))
     )
 
 
@@ -220,6 +224,6 @@ def _partition(committed: CommittedOffset, context: RequestContext) -> Any:
 
 
 def _kind(context: RequestContext, part: str) -> Any:
-    """kio's class for a part of the response. Its name is plural in versions that answer for many groups."""
+    """Returns kio's class for a part of the response. Its name is plural in versions that answer for many groups."""
     plural = "s" if context.api_version >= _BATCHED_VERSION else ""
     return getattr(context.schema, f"OffsetFetchResponse{part}{plural}")

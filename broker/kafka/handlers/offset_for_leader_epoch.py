@@ -19,7 +19,8 @@ from .shared.fields import leader_epoch, number
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Answers each partition separately."""
-    schema, time_slice = context.schema, TimeSlice()
+    schema = context.schema
+    time_slice = TimeSlice()
     topics = []
     for topic in request.topics:
         partitions = []

@@ -125,7 +125,8 @@ def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch |
             position += length - 1
             _, acks, timeout_ms, topic_count = _BEGIN.unpack_from(frame, position)
         position += _BEGIN.size
-        name, topic_id = "", None
+        name = ""
+        topic_id = None
         if version >= TOPIC_IDS:
             topic_id = uuid_of(bytes(frame[position : position + 16]))
             position += 16
@@ -158,8 +159,8 @@ def _read_one_batch(frame: bytearray, position: int, version: int) -> OneBatch |
     return transactional_id, acks, timeout_ms, name, topic_id, number, position, end
 
 
-def _request_of(one: OneBatch) -> Request:
-    transactional_id, acks, timeout_ms, name, topic_id, number, start, end = one
+def _request_of(single: OneBatch) -> Request:
+    transactional_id, acks, timeout_ms, name, topic_id, number, start, end = single
     return Request(transactional_id, acks, timeout_ms, [Topic(name, topic_id, [Partition(number, start, end)])])
 
 
@@ -170,21 +171,21 @@ def handle(frame: bytearray, position: int, context: RequestContext) -> Parts | 
         the connection is then the only way to tell the client.
     """
     version = context.api_version
-    one = _read_one_batch(frame, position, version) if version >= FLEXIBLE else None
-    if one is None:
+    single = _read_one_batch(frame, position, version) if version >= FLEXIBLE else None
+    if single is None:
         return handle_any(frame, read_request(frame, position, version, context.entries_max), context)
     # A short way for one well-formed batch outside of transactions. It must come to the same result as the long one.
-    transactional_id, acks, timeout_ms, name, topic_id, number, start, end = one
+    transactional_id, acks, timeout_ms, name, topic_id, number, start, end = single
     if topic_id is not None:
         name = context.broker.image().topic_names.get(topic_id, "")
     if transactional_id is not None or not name or _validate_batch(frame, start, end, version, None) is not None:
-        return handle_any(frame, _request_of(one), context)
+        return handle_any(frame, _request_of(single), context)
     batches = (PartitionProduce(name, topic_id, number, None, memoryview(frame)[start:end], False, start),)
     partitions = context.partitions
     outcomes, admitted = partitions.append(batches, acks, timeout_ms, None, context.client_id == ADMIN_CLIENT_ID)
     if isinstance(outcomes, list):
-        return _respond_to_one(context, one, name, outcomes)
-    return Deferred(outcomes, partial(_respond_to_one, context, one, name), partitions.holds(admitted))
+        return _respond_to_one(context, single, name, outcomes)
+    return Deferred(outcomes, partial(_respond_to_one, context, single, name), partitions.holds(admitted))
 
 
 def handle_any(frame: bytearray, request: Request, context: RequestContext) -> Parts | Deferred | None:
@@ -192,7 +193,8 @@ def handle_any(frame: bytearray, request: Request, context: RequestContext) -> P
     topic_names = context.broker.image().topic_names if version >= TOPIC_IDS else {}
     view = memoryview(frame)
     transaction = None if request.transactional_id is None else _transaction_of(request.transactional_id, version)
-    partitions, is_tool = context.partitions, context.client_id == ADMIN_CLIENT_ID
+    partitions = context.partitions
+    is_tool = context.client_id == ADMIN_CLIENT_ID
     batches: list[PartitionProduce | ProduceOutcome] = []
     names: list[str] = []
     for topic in request.topics:
@@ -225,14 +227,14 @@ def _transaction_of(transactional_id: str, version: int) -> ProducerTransaction:
 
 
 def name_of(topic: Topic, context: RequestContext) -> str:
-    """The name of a topic that a request gives by name or by id; "" if this broker does not know the id."""
+    """Returns the name of a topic that a request gives by name or by id; "" if this broker does not know the id."""
     if topic.topic_id is None:
         return topic.name
     return context.broker.image().topic_names.get(topic.topic_id) or _name_of_replicas(topic, context)
 
 
 def _name_of_replicas(topic: Topic, context: RequestContext) -> str:
-    """The topic's name according to this broker's replicas, or "" if it has none.
+    """Returns the topic's name according to this broker's replicas, or "" if it has none.
 
     A broker may lead a partition before its metadata image has the topic.
     """
@@ -285,12 +287,12 @@ def _old_format(magic: int) -> ProduceOutcome:
 
 
 def _respond_to_one(
-    context: RequestContext, one: OneBatch, name: str, outcomes: Sequence[ProduceOutcome]
+    context: RequestContext, single: OneBatch, name: str, outcomes: Sequence[ProduceOutcome]
 ) -> Parts | None:
-    _, acks, _, _, topic_id, number, _, _ = one
+    _, acks, _, _, topic_id, number, _, _ = single
     if acks and not outcomes[0].error:
         return (_response_of_one_batch(name, topic_id, number, context.api_version, outcomes[0]),)
-    return _response(context, _request_of(one), (name,), outcomes)
+    return _response(context, _request_of(single), (name,), outcomes)
 
 
 def _response(
@@ -309,7 +311,8 @@ def _response(
 def _watch_errors(
     context: RequestContext, request: Request, names: Sequence[str], outcomes: Sequence[ProduceOutcome]
 ) -> None:
-    watch, rest = context.watch, iter(outcomes)
+    watch = context.watch
+    rest = iter(outcomes)
     for topic, name in zip(request.topics, names, strict=True):
         for _ in topic.partitions:
             watch.produced(name, next(rest))
@@ -361,7 +364,7 @@ def write_response(
 def _response_of_one_batch(
     name: str, topic_id: UUID | None, number: int, version: int, outcome: ProduceOutcome
 ) -> bytes:
-    """Like `write_response`, for one partition without an error, in flexible versions."""
+    """Encodes a response like `write_response`, for one partition without an error, in flexible versions."""
     append_time = outcome.log_append_time_ms
     appended = _ONE_APPENDED.pack(
         2,  # one partition

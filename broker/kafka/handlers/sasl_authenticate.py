@@ -21,7 +21,7 @@ def handle(request: Any, context: RequestContext) -> bytes:
 def encode_response(
     version: int, error: ErrorCode, message: str | None = None, token: bytes = b"", lifetime_ms: int = 0
 ) -> bytes:
-    """The response. A lifetime of 0 stands for a login without an end, or one that is not complete."""
+    """Encodes the response. A lifetime of 0 stands for a login without an end, or one that is not complete."""
     writer = WireWriter(flexible=version >= 2)
     writer.int16(error)
     writer.nullable_string(message)

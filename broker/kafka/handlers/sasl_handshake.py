@@ -24,7 +24,7 @@ def handle(request: Any, context: RequestContext) -> bytes:
 
 @cache  # a broker has only a few different ones
 def encode_response(error: ErrorCode, mechanisms: tuple[str, ...] = ()) -> bytes:
-    """The response, which looks the same in both versions."""
+    """Returns the response, which looks the same in both versions."""
     writer = WireWriter()
     writer.int16(error)
     writer.array(mechanisms, writer.string)

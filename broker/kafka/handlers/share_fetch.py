@@ -40,12 +40,12 @@ async def _serve(request: Any, context: RequestContext) -> bytes:
     if isinstance(session, Refusal):
         return _response(context, (), (), {}, refusal=session)
     errors = await acknowledge(request, session, context)
-    got: Sequence[Acquisition] = ()
+    acquisitions: Sequence[Acquisition] = ()
     if request.share_session_epoch != FINAL_EPOCH and request.max_records > 0:
-        got = await _acquire(request, session, context)
+        acquisitions = await _acquire(request, session, context)
     # The first response of a session names all its partitions, as in Kafka.
     named = session.partitions if request.share_session_epoch == INITIAL_EPOCH else ()
-    return _response(context, named, got, errors, session.member.lock_duration_ms)
+    return _response(context, named, acquisitions, errors, session.member.lock_duration_ms)
 
 
 def _invalid(request: Any) -> Refusal | None:
@@ -57,7 +57,7 @@ def _invalid(request: Any) -> Refusal | None:
     ):
         message = "a request that renews locks must have 0 for its wait, its bytes and its records"
     elif request.share_session_epoch == INITIAL_EPOCH and any(
-        each.acknowledgement_batches for topic in request.topics for each in topic.partitions
+        partition.acknowledgement_batches for topic in request.topics for partition in topic.partitions
     ):
         message = "a request that opens a share session must not have acknowledgements"
     return None if message is None else Refusal(ErrorCode.INVALID_REQUEST, message)
@@ -65,7 +65,8 @@ def _invalid(request: Any) -> Refusal | None:
 
 def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
     if request.share_session_epoch == INITIAL_EPOCH:
-        key, broker = (request.group_id, request.member_id), context.broker
+        key = (request.group_id, request.member_id)
+        broker = context.broker
         # A new session ends the member's last one, which costs each of its records an attempt.
         if broker.share_manager.member(*key) and not broker.share_sessions.is_of(*key, context.client):
             return Refusal(ErrorCode.GROUP_AUTHORIZATION_FAILED, "another client has a session with this member id")
@@ -74,11 +75,13 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
             return Refusal(member)
         member.on_expired = partial(context.watch.let_locks_expire, request.group_id)
         session = context.broker.share_sessions.open(member, context.client, context.connection_id)
-    elif isinstance(found := resume_session(request, context), ErrorCode):
-        return Refusal(found)
+    elif isinstance(resumed := resume_session(request, context), ErrorCode):
+        return Refusal(resumed)
     else:
-        session = found
-    added = [partition_of(topic, each.partition_index) for topic in request.topics for each in topic.partitions]
+        session = resumed
+    added = [
+        partition_of(topic, partition.partition_index) for topic in request.topics for partition in topic.partitions
+    ]
     forgotten = [partition_of(topic, number) for topic in request.forgotten_topics_data for number in topic.partitions]
     if (added or forgotten) and not session.change(added, forgotten, context.entries_max):
         session.member.close()
@@ -90,7 +93,8 @@ def _session(request: Any, context: RequestContext) -> ShareSession | Refusal:
 
 
 async def _acquire(request: Any, session: ShareSession, context: RequestContext) -> Sequence[Acquisition]:
-    broker, throttle = context.broker, context.throttle
+    broker = context.broker
+    throttle = context.throttle
     room_bytes = broker.unsent_responses.bytes_for_one(context.client.owner)
     max_bytes = max(0, min(request.max_bytes, broker.config.fetch_bytes_max, room_bytes))
     if throttle is not None:
@@ -102,23 +106,27 @@ async def _acquire(request: Any, session: ShareSession, context: RequestContext)
         min_bytes=min(request.min_bytes, max_bytes),
         max_wait_ms=limit_wait(request.max_wait // _MS),
     )
-    got = await context.shares.acquire(session.member, tuple(session.partitions), limits)
-    if throttle is not None and any(each.ranges for each in got) and not throttle.take_turn(context.connection_id):
-        session.member.give_back(got)
-        return [each for each in got if each.error]
-    return got
+    acquisitions = await context.shares.acquire(session.member, tuple(session.partitions), limits)
+    if (
+        throttle is not None
+        and any(acquisition.ranges for acquisition in acquisitions)
+        and not throttle.take_turn(context.connection_id)
+    ):
+        session.member.give_back(acquisitions)
+        return [acquisition for acquisition in acquisitions if acquisition.error]
+    return acquisitions
 
 
 def _response(
     context: RequestContext,
     named: Collection[TopicIdPartition],
-    got: Sequence[Acquisition],
+    acquisitions: Sequence[Acquisition],
     errors: Errors,
     lock_ms: int = 0,
     refusal: Refusal | None = None,
 ) -> bytes:
     response = ShareResponse(context, refusal, lock_ms)
-    acquired = {each.partition: each for each in got}
+    acquired = {acquisition.partition: acquisition for acquisition in acquisitions}
 
     def write(partition: TopicIdPartition) -> None:
         _, error, batches, ranges = acquired.get(partition) or Acquisition(partition, ErrorCode.NONE)

@@ -24,13 +24,13 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 
 
 def _group(group: DescribedShareGroup, asked: bool, context: RequestContext) -> Any:
-    found = group.error is ErrorCode.NONE
-    operations = operations_of(context.rights, ResourceType.GROUP, group.group_id) if asked and found else NOT_ASKED
+    exists = group.error is ErrorCode.NONE
+    operations = operations_of(context.rights, ResourceType.GROUP, group.group_id) if asked and exists else NOT_ASKED
     return context.schema.DescribedGroup(
         error_code=group.error,
         error_message=group.message or None,
         group_id=group.group_id,
-        group_state=group.state.value if found else "",
+        group_state=group.state.value if exists else "",
         group_epoch=group.group_epoch,
         assignment_epoch=group.assignment_epoch,
         assignor_name=group.assignor_name,

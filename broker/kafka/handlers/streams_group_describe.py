@@ -33,17 +33,18 @@ async def handle(request: Any, context: RequestContext) -> bytes:
 
 
 def _group(group: DescribedStreamsGroup, request: Any, context: RequestContext) -> Any:
-    schema, found = context.schema, group.error is ErrorCode.NONE
+    schema = context.schema
+    exists = group.error is ErrorCode.NONE
     operations = NOT_ASKED
-    if request.include_authorized_operations and found:
+    if request.include_authorized_operations and exists:
         operations = operations_of(context.rights, ResourceType.GROUP, group.group_id)
-    wants_description = found and get(request, "include_topology_description", False)
+    wants_description = exists and get(request, "include_topology_description", False)
     return make(
         schema.DescribedGroup,
         error_code=group.error,
         error_message=error_message(group.error, group.message),
         group_id=group.group_id,
-        group_state=group.state.value if found else "",
+        group_state=group.state.value if exists else "",
         group_epoch=group.group_epoch,
         assignment_epoch=group.assignment_epoch,
         topology=None if group.topology is None else _topology(group.topology, group.partition_counts or {}, schema),
@@ -55,12 +56,12 @@ def _group(group: DescribedStreamsGroup, request: Any, context: RequestContext) 
 
 
 def _topology(topology: Topology, counts: Mapping[str, int], schema: Any) -> Any:
-    def topic(one: InternalTopic) -> Any:
+    def topic(internal: InternalTopic) -> Any:
         return schema.TopicInfo(
-            name=one.name,
-            partitions=counts.get(one.name, one.partitions),
-            replication_factor=one.replication_factor,
-            topic_configs=_pairs(one.configs, schema),
+            name=internal.name,
+            partitions=counts.get(internal.name, internal.partitions),
+            replication_factor=internal.replication_factor,
+            topic_configs=_pairs(internal.configs, schema),
         )
 
     parts = tuple(
@@ -106,5 +107,6 @@ def _offsets(offsets: TaskOffsets, schema: Any) -> tuple[Any, ...]:
 
 
 def _assignment(tasks: Tasks, schema: Any) -> Any:
-    active, standby = task_ids(tasks.active, schema), task_ids(tasks.standby, schema)
+    active = task_ids(tasks.active, schema)
+    standby = task_ids(tasks.standby, schema)
     return schema.Assignment(active_tasks=active, standby_tasks=standby, warmup_tasks=())

@@ -42,7 +42,8 @@ async def handle(request: Any, context: RequestContext) -> Any:
 
 
 def _asked(request: Any, context: RequestContext) -> StreamsHeartbeatRequest:
-    timeout_ms, endpoint = milliseconds(request.rebalance_timeout), request.user_endpoint
+    timeout_ms = milliseconds(request.rebalance_timeout)
+    endpoint = request.user_endpoint
     return StreamsHeartbeatRequest(
         group_id=request.group_id,
         member_id=request.member_id,
@@ -68,7 +69,7 @@ def _asked(request: Any, context: RequestContext) -> StreamsHeartbeatRequest:
 
 
 def _topology(topology: Any) -> Topology:
-    """Sorted where the order means nothing, because topologies are compared."""
+    """Converts a topology. It is sorted where the order means nothing, because topologies are compared."""
     parts = (
         Subtopology(
             subtopology_id=part.subtopology_id,
@@ -99,17 +100,21 @@ def _pairs(pairs: Iterable[Any]) -> tuple[tuple[str, str], ...]:
 def _tasks(listed: Iterable[Any] | None) -> frozenset[TaskId] | None:
     if listed is None:
         return None
-    return frozenset(TaskId(each.subtopology_id, partition) for each in listed for partition in each.partitions)
+    return frozenset(TaskId(tasks.subtopology_id, partition) for tasks in listed for partition in tasks.partitions)
 
 
 def _offsets(listed: Iterable[Any] | None) -> TaskOffsets | None:
-    return None if listed is None else {TaskId(each.subtopology_id, each.partition): each.offset for each in listed}
+    return None if listed is None else {TaskId(task.subtopology_id, task.partition): task.offset for task in listed}
 
 
 def _response(result: StreamsHeartbeatResult, context: RequestContext) -> Any:
-    schema, tasks, is_old = context.schema, result.tasks, context.api_version < _KNOWS_CLIENT_TAGS
-    statuses = [one for one in result.statuses if not (is_old and one.code is StatusCode.MISSING_CLIENT_TAGS)]
-    endpoints = None if result.endpoints is None else tuple(_endpoint(one, schema) for one in result.endpoints)
+    schema = context.schema
+    tasks = result.tasks
+    is_old = context.api_version < _KNOWS_CLIENT_TAGS
+    statuses = [status for status in result.statuses if not (is_old and status.code is StatusCode.MISSING_CLIENT_TAGS)]
+    endpoints = (
+        None if result.endpoints is None else tuple(_endpoint(endpoint, schema) for endpoint in result.endpoints)
+    )
     return schema.StreamsGroupHeartbeatResponse(
         throttle_time=NO_THROTTLE,
         error_code=result.error,
@@ -120,7 +125,8 @@ def _response(result: StreamsHeartbeatResult, context: RequestContext) -> Any:
         acceptable_recovery_lag=min(result.acceptable_recovery_lag, _INT32_MAX),
         task_offset_interval=timedelta(milliseconds=result.task_offset_interval_ms),
         status=tuple(
-            schema.Status(status_code=int(one.code), status_detail=one.detail[:_DETAIL_LENGTH_MAX]) for one in statuses
+            schema.Status(status_code=int(status.code), status_detail=status.detail[:_DETAIL_LENGTH_MAX])
+            for status in statuses
         ),
         active_tasks=None if tasks is None else task_ids(tasks.active, schema),
         standby_tasks=None if tasks is None else task_ids(tasks.standby, schema),
@@ -130,15 +136,15 @@ def _response(result: StreamsHeartbeatResult, context: RequestContext) -> Any:
     )
 
 
-def _endpoint(one: EndpointPartitions, schema: Any) -> Any:
+def _endpoint(served: EndpointPartitions, schema: Any) -> Any:
     def by_topic(partitions: Iterable[TopicPartition]) -> tuple[Any, ...]:
         return tuple(
-            schema.TopicPartition(topic=topic, partitions=tuple(each.partition for each in of_topic))
-            for topic, of_topic in groupby(partitions, lambda each: each.topic)
+            schema.TopicPartition(topic=topic, partitions=tuple(partition.partition for partition in of_topic))
+            for topic, of_topic in groupby(partitions, lambda partition: partition.topic)
         )
 
     return schema.EndpointToPartitions(
-        user_endpoint=schema.Endpoint(host=one.endpoint.host, port=one.endpoint.port),
-        active_partitions=by_topic(one.active),
-        standby_partitions=by_topic(one.standby),
+        user_endpoint=schema.Endpoint(host=served.endpoint.host, port=served.endpoint.port),
+        active_partitions=by_topic(served.active),
+        standby_partitions=by_topic(served.standby),
     )

@@ -20,7 +20,8 @@ _PROTOCOL_VERSION = 5
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Responds when the leader's assignment is committed."""
-    protocol_type, protocol_name = get(request, "protocol_type", None), get(request, "protocol_name", None)
+    protocol_type = get(request, "protocol_type", None)
+    protocol_name = get(request, "protocol_name", None)
     if context.api_version >= _PROTOCOL_VERSION and (protocol_type is None or protocol_name is None):
         return _response(SyncResult(ErrorCode.INCONSISTENT_GROUP_PROTOCOL), context)
     result = await context.groups.sync(
@@ -31,7 +32,7 @@ async def handle(request: Any, context: RequestContext) -> Any:
             group_instance_id=get(request, "group_instance_id", None),
             protocol_type=protocol_type,
             protocol_name=protocol_name,
-            assignments={each.member_id: bytes(each.assignment) for each in request.assignments},
+            assignments={assignment.member_id: bytes(assignment.assignment) for assignment in request.assignments},
         )
     )
     return _response(result, context)

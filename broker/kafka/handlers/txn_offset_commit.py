@@ -39,7 +39,8 @@ _MEMBER_EPOCH_VERSION: Final = 6
 
 async def handle(request: Any, context: RequestContext) -> Any:
     """Returns an error code for each partition. If one topic is missing, the offsets of the others are committed."""
-    version, schema = context.api_version, context.schema
+    version = context.api_version
+    schema = context.schema
     names = topic_names(request.topics, context.broker.image())
     unknown = _error_of_unknown_topics(request, context) if None in names else ErrorCode.NONE
     result = await context.groups.commit_transaction_offsets(_commit(request, await _offsets(request, names), context))
@@ -64,7 +65,10 @@ async def handle(request: Any, context: RequestContext) -> Any:
 
 
 def _error_of_unknown_topics(request: Any, context: RequestContext) -> ErrorCode:
-    """The rights for the transaction and the group come first, as for all other topics."""
+    """Returns the error for unknown topic ids.
+
+    The rights for the transaction and the group come first, as for all other topics.
+    """
     return (
         context.rights.transactional_id_error(Operation.WRITE, request.transactional_id)
         or context.rights.group_error(Operation.READ, request.group_id)

@@ -52,7 +52,8 @@ def _fixed_level_problem(updates: Mapping[str, Any]) -> str | None:
 
 
 def _response(request: Any, context: RequestContext, error: ErrorCode, message: str) -> Any:
-    schema, text = context.schema, error_message(error, message)
+    schema = context.schema
+    text = error_message(error, message)
     results = {}
     if context.api_version < 2:
         results["results"] = tuple(

@@ -40,7 +40,10 @@ def _parse_handler(text: str) -> str:
 
 
 def _parse_url(text: str) -> str:
-    """No other scheme. Kafka also takes a file, but that is never read here (CVE-2025-27817)."""
+    """Checks that a URL has the scheme https, http or file.
+
+    Kafka also takes a file, but that is never read here (CVE-2025-27817).
+    """
     if not text.startswith("file:") and not re.fullmatch(r"https?://[^\s/@]+(/\S*)?", text):
         raise ValueError("must begin with https:// or http://, and have no user or password")
     return text
@@ -144,7 +147,7 @@ def sasl_config(
     has_tls: bool,
     is_for_kafka: bool,
 ) -> SaslConfig:
-    """The settings of one listener. `of_mechanisms` has those for single mechanisms, by their names.
+    """Returns the settings of one listener. `of_mechanisms` has those for single mechanisms, by their names.
 
     A mechanism that cannot work is left out, and gets a line in `closed`. Without any, nobody can log in.
 

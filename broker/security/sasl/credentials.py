@@ -20,11 +20,14 @@ class Credentials:
         return self._image().scram_credentials.get((user, mechanism))
 
     def strongest(self, user: str) -> ScramCredential | None:
-        """Any credential by which a whole password can be checked."""
+        """Returns any credential by which a whole password can be checked."""
         return self.find(user, ScramMechanism.SCRAM_SHA_512) or self.find(user, ScramMechanism.SCRAM_SHA_256)
 
     def pretended(self, user: str, mechanism: ScramMechanism) -> ScramCredential:
-        """A fake credential for an unknown user. Its salt is the same on every broker, and no password matches."""
+        """Returns a fake credential for an unknown user.
+
+        Its salt is the same on every broker, and no password matches.
+        """
         secret = self._image().secret
         about = f"{mechanism.sasl_name}\0{user}".encode()
         number = int.from_bytes(hmac.digest(secret, b"salt\0" + about, "sha256")) >> (256 - SALT_BITS)

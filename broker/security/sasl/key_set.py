@@ -70,7 +70,10 @@ class KeySet:
         self._reading: asyncio.Task[None] | None = None
 
     async def check(self, token: SignedToken) -> None:
-        """:raises LoginError: none of the keys has signed the token, or its key could not be looked for."""
+        """Checks the signature of a token.
+
+        :raises LoginError: none of the keys has signed the token, or its key could not be looked for.
+        """
         is_known = bool(self._fitting(token))
         if not is_known or self._monotonic_s() - self._read_at_s >= self._refresh_s:
             await self._refresh(_WAIT_SECONDS if is_known else None)
@@ -92,10 +95,11 @@ class KeySet:
     async def _read_keys(self) -> None:
         """Keeps the old keys if the server cannot be reached."""
         try:
-            found = json.loads(await asyncio.to_thread(self._read, self._url))
-            keys = found["keys"]
+            key_set = json.loads(await asyncio.to_thread(self._read, self._url))
+            keys = key_set["keys"]
             self._keys = tuple(key for key in keys if isinstance(key, dict))[:_KEYS_MAX]
-            self._read_at_s, self._is_unreachable = self._monotonic_s(), False
+            self._read_at_s = self._monotonic_s()
+            self._is_unreachable = False
             self._next_read_s = self._read_at_s + min(_AGAIN_SECONDS, self._refresh_s)
         except (OSError, HTTPException, ValueError, KeyError, TypeError, RecursionError) as error:
             self._next_read_s = self._monotonic_s() + _AFTER_FAILURE_SECONDS

@@ -26,7 +26,7 @@ class Mechanisms:
         oauth: OAuthConfig | None = None,
         jaas_users: Mapping[str, str] | None = None,
     ) -> None:
-        """With `jaas_users`, PLAIN checks these passwords alone."""
+        """Sets up the mechanisms. With `jaas_users`, PLAIN checks these passwords alone."""
         self._jaas_users = jaas_users
         oauth = oauth or OAuthConfig()
         self._credentials = credentials
@@ -34,7 +34,7 @@ class Mechanisms:
         self._begin_oauth = _prepare_oauth(oauth)
 
     def begin(self, name: str) -> Exchange:
-        """A new exchange by one of `MECHANISMS`. OAUTHBEARER needs its settings."""
+        """Returns a new exchange by one of `MECHANISMS`. OAUTHBEARER needs its settings."""
         if name == OAUTHBEARER:
             assert self._begin_oauth is not None
             return self._begin_oauth()

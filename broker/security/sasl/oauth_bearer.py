@@ -51,13 +51,13 @@ class OAuthBearerExchange:
             return Response(_REFUSED, refusal=error)
 
     async def _check(self, message: bytes) -> Login:
-        found = _FIRST.fullmatch(message.decode("utf-8", "replace"))
-        if found is None:
+        match = _FIRST.fullmatch(message.decode("utf-8", "replace"))
+        if match is None:
             raise LoginError("the first message is not valid")
-        token = read_token(found["token"])
+        token = read_token(match["token"])
         await self._keys.check(token)
         now_s = self._now_s()
         user, expires_s = check_claims(token.claims, self._rules, now_s)
-        if found["as"] not in (None, user):
+        if match["as"] not in (None, user):
             raise LoginError(f"user {user!r} wants to be taken for somebody else")
         return Login(user, max(LIFETIME_MS_MIN, int((expires_s - now_s) * 1000)))

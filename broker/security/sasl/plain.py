@@ -31,7 +31,10 @@ class PasswordChecker:
         self._waiting = 0
 
     async def is_right(self, credential: ScramCredential, password: str) -> bool:
-        """:raises LoginPostponedError: too many logins wait already"""
+        """Returns True if the password is right.
+
+        :raises LoginPostponedError: too many logins wait already
+        """
         if self._waiting >= WAITING_MAX:
             raise LoginPostponedError(f"{WAITING_MAX} logins wait already")
         self._waiting += 1
@@ -78,14 +81,16 @@ class JaasPlainExchange:
     def take(self, token: bytes) -> Response:
         user, password = _user_and_password(token)
         # By their digests, so that the time does not tell the length. No client can give the empty password.
-        given, right = (hashlib.sha256(each.encode()).digest() for each in (password, self._passwords.get(user, "")))
+        given, right = (
+            hashlib.sha256(secret.encode()).digest() for secret in (password, self._passwords.get(user, ""))
+        )
         if not hmac.compare_digest(given, right):
             raise LoginError(f"wrong password for user {user!r}, or no such user in sasl.jaas.config")
         return Response(b"", Login(user))
 
 
 def _user_and_password(token: bytes) -> tuple[str, str]:
-    """Neither is empty.
+    """Parses the user and the password. Neither is empty.
 
     :raises LoginError: the token has another form
     """

@@ -60,36 +60,36 @@ class ScramExchange:
         return self._first(text) if self._begun is None else self._last(text, *self._begun)
 
     def _first(self, text: str) -> Response:
-        found = _FIRST.fullmatch(text)
-        if found is None:
+        match = _FIRST.fullmatch(text)
+        if match is None:
             raise LoginError("the first message is not valid")
-        if "tokenauth=true" in (found["more"] or ""):
+        if "tokenauth=true" in (match["more"] or ""):
             raise LoginError("delegation tokens are not supported")
-        user = _plain_name(found["user"])
-        if found["as"] is not None and _plain_name(found["as"]) != user:
+        user = _plain_name(match["user"])
+        if match["as"] is not None and _plain_name(match["as"]) != user:
             raise LoginError(f"user {user!r} wants to be taken for somebody else")
         credential = self._known(user)
-        nonce = found["nonce"] + self._new_nonce()
+        nonce = match["nonce"] + self._new_nonce()
         response = f"r={nonce},s={base64.b64encode(credential.salt).decode()},i={credential.iterations}"
-        self._begun = user, found["header"], nonce, f"{found['bare']},{response}"
+        self._begun = user, match["header"], nonce, f"{match['bare']},{response}"
         return Response(response.encode())
 
     def _last(self, text: str, user: str, header: str, nonce: str, messages: str) -> Response:
-        found = _FINAL.fullmatch(text)
-        if found is None:
+        match = _FINAL.fullmatch(text)
+        if match is None:
             raise LoginError("the last message is not valid")
         # Without this, an old proof could be sent again (CVE-2024-56128). librdkafka before 2.6.1 puts its own part in
         # front once more. So only the end counts, as in Apache Kafka: it has the fresh part of this server.
         # client case: scram-nonce
-        if not found["nonce"].endswith(nonce):
+        if not match["nonce"].endswith(nonce):
             raise LoginError("the last message has another nonce than the first")
-        if found["header"] != base64.b64encode(header.encode()).decode():
+        if match["header"] != base64.b64encode(header.encode()).decode():
             raise LoginError("the last message has another header than the first")
         credential = self._known(user)
-        about = f"{messages},{found['without']}".encode()
+        about = f"{messages},{match['without']}".encode()
         digest = self._mechanism.digest
         try:
-            proof = base64.b64decode(found["proof"], validate=True)
+            proof = base64.b64decode(match["proof"], validate=True)
         except binascii.Error as error:
             raise LoginError("the proof is not valid Base64") from error
         signature = hmac.digest(credential.stored_key, about, digest)
@@ -103,8 +103,8 @@ class ScramExchange:
         return Response(f"v={response}".encode(), Login(user))
 
     def _known(self, user: str) -> ScramCredential:
-        found = self._credentials.find(user, self._mechanism)
-        return found or self._credentials.pretended(user, self._mechanism)
+        credential = self._credentials.find(user, self._mechanism)
+        return credential or self._credentials.pretended(user, self._mechanism)
 
 
 def _plain_name(name: str) -> str:

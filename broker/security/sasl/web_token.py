@@ -26,7 +26,10 @@ Json = Mapping[str, Any]
 
 
 def _parse_audiences(text: str) -> tuple[str, ...]:
-    """An empty list would stand for all of them: tokens for every other program would be good here."""
+    """Parses a list of audiences.
+
+    An empty list would stand for all of them: tokens for every other program would be good here.
+    """
     audiences = tuple(part.strip() for part in text.split(",") if part.strip())
     if not audiences:
         raise ValueError("must name an audience")
@@ -98,12 +101,17 @@ class SignedToken:
 
 
 def read_token(text: str) -> SignedToken:
-    """:raises LoginError: it is not a signed token."""
+    """Parses a token.
+
+    :raises LoginError: it is not a signed token.
+    """
     parts = text.split(".")
     if len(parts) != 3 or len(text) > LENGTH_MAX:
         raise LoginError("the token is not a signed JSON web token")
-    header, claims = _json(parts[0]), _json(parts[1])
-    algorithm, key_id = header.get("alg"), header.get("kid")
+    header = _json(parts[0])
+    claims = _json(parts[1])
+    algorithm = header.get("alg")
+    key_id = header.get("kid")
     if algorithm not in ALGORITHMS or "crit" in header:
         raise LoginError(f"the token is signed by {str(algorithm)[:20]!r}, which is not accepted")
     if key_id is not None and not isinstance(key_id, str):
@@ -116,7 +124,8 @@ def check_claims(claims: Json, rules: ClaimRules, now_s: float) -> tuple[str, fl
 
     :raises LoginError: a claim is missing, or not as it must be
     """
-    expires_s, issued_s = _time(claims, "exp"), _time(claims, "iat")
+    expires_s = _time(claims, "exp")
+    issued_s = _time(claims, "iat")
     begins_s = _time(claims, "nbf") if "nbf" in claims else issued_s
     if now_s >= expires_s + rules.clock_skew_s:
         raise LoginError("the token has expired")
@@ -135,7 +144,7 @@ def check_claims(claims: Json, rules: ClaimRules, now_s: float) -> tuple[str, fl
 
 
 def has_signature_of(key: Json, token: SignedToken) -> bool:
-    """True if the owner of this public key (RFC 7517) has signed the token."""
+    """Returns True if the owner of this public key (RFC 7517) has signed the token."""
     import jwt
 
     algorithm = token.algorithm
@@ -149,7 +158,7 @@ def has_signature_of(key: Json, token: SignedToken) -> bool:
 
 
 def _public_members(key: Json, algorithm: str) -> dict[str, Any]:
-    """The key as PyJWT needs it.
+    """Returns the key as PyJWT needs it.
 
     :raises ValueError: its curve is not that of the algorithm
     """
@@ -182,9 +191,9 @@ def _bytes(text: str) -> bytes:
 
 def _json(text: str) -> Json:
     try:
-        found = json.loads(_bytes(text))
+        decoded = json.loads(_bytes(text))
     except (ValueError, RecursionError):
         raise LoginError("the token has no valid JSON") from None
-    if not isinstance(found, dict):
+    if not isinstance(decoded, dict):
         raise LoginError("the token has no JSON object")
-    return found
+    return decoded

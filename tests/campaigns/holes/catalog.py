@@ -90,7 +90,7 @@ OF_APACHE_KAFKA: Final = (
     without_check(
         "test_a_last_message_must_belong_to_the_first_and_prove_the_password",
         _SCRAM,
-        'not found["nonce"].endswith(nonce)',
+        'not match["nonce"].endswith(nonce)',
     ),
 )
 

@@ -27,7 +27,7 @@ SWITCHES: Final = {
     "aliases-before-partitions": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "topic-of-alias": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "wait-for-new-leader": ("(leader := _lost_leader(asked, context)) is not None", "False"),
-    "wait-for-new-coordinator": ("await context.broker.lost_leaders.wait_for_successor(found)", "False"),
+    "wait-for-new-coordinator": ("await context.broker.lost_leaders.wait_for_successor(node_id)", "False"),
     "lost-heartbeat-response": ("context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "wake-stalled-producer": ("not error and context.library is ClientLibrary.LIBRDKAFKA", "False"),
     "crashed-broker-listed": ("**_just_crashed(context, image), ", ""),
@@ -35,7 +35,7 @@ SWITCHES: Final = {
     "telemetry-subscription-id": ("SUBSCRIPTION_ID: Final = 0", "SUBSCRIPTION_ID: Final = 1"),
     "tls-alert": ("_TLS_OF_JAVA if beginning[2] == 3 else _TLS", "_TLS"),
     "no-tls-alert": ('_TLS: Final = WrongProtocol(b"", _TLS_REASON)', "_TLS: Final = _TLS_OF_JAVA"),
-    "scram-nonce": ('not found["nonce"].endswith(nonce)', 'found["nonce"] != nonce'),
+    "scram-nonce": ('not match["nonce"].endswith(nonce)', 'match["nonce"] != nonce'),
     "refused-token": ("if response.refusal is not None:\n            # kafkajs", "if False:\n            # kafkajs"),
     "close-delay": ("0 if slot.parts is None else _CLOSE_DELAY_SECONDS", "0"),
 }

@@ -9,7 +9,7 @@ from .....proto.security_pb2 import AccessControlEntry, AccessControlFilter
 
 
 def entry_message(creation: Any) -> AccessControlEntry:
-    """From a part of CreateAcls. Its numbers may be any; controllers check them."""
+    """Converts a part of CreateAcls. Its numbers may be any; controllers check them."""
     return AccessControlEntry(
         resource_type=creation.resource_type,
         pattern_type=getattr(creation, "resource_pattern_type", PatternType.LITERAL),
@@ -22,7 +22,7 @@ def entry_message(creation: Any) -> AccessControlEntry:
 
 
 def filter_message(wanted: Any) -> AccessControlFilter:
-    """From DescribeAcls, or from a part of DeleteAcls."""
+    """Converts DescribeAcls, or a part of DeleteAcls."""
     return AccessControlFilter(
         resource_type=wanted.resource_type_filter,
         pattern_type=getattr(wanted, "pattern_type_filter", PatternType.LITERAL),

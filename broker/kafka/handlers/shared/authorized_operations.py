@@ -17,7 +17,7 @@ ALL: Final = {
 
 
 def operations_of(client: Client, resource_type: ResourceType, name: str = CLUSTER_NAME) -> int:
-    """The bit field for one resource."""
+    """Returns the bit field for one resource."""
     if client.is_free:
         return ALL[resource_type]
     return sum(

@@ -19,5 +19,5 @@ _RESERVED_IDS_MAX: Final = 1
 
 
 def is_client_instance_id(client_instance_id: UUID | None) -> bool:
-    """False for null and for the ids that Kafka reserves."""
+    """Returns False for null and for the ids that Kafka reserves."""
     return client_instance_id is not None and client_instance_id.int > _RESERVED_IDS_MAX

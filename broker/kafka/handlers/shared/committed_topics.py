@@ -9,5 +9,5 @@ from .....cluster.image import MetadataImage
 
 
 def topic_names(topics: Iterable[Any], image: MetadataImage) -> list[str | None]:
-    """The name of each topic of the request; None for an unknown topic id."""
+    """Returns the name of each topic of the request; None for an unknown topic id."""
     return [str(topic.name) if hasattr(topic, "name") else image.topic_names.get(topic.topic_id) for topic in topics]

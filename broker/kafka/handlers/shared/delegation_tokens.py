@@ -17,7 +17,7 @@ NO_TIME: Final = datetime.fromtimestamp(0, UTC)
 
 
 def token_error(client: ClientIdentity) -> ErrorCode:
-    """Why the client gets no token. Kafka first refuses clients that have not logged in."""
+    """Returns why the client gets no token. Kafka first refuses clients that have not logged in."""
     if client.principal == ANONYMOUS:
         return ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
     return ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED

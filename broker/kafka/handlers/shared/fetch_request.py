@@ -53,7 +53,9 @@ def read_request(
     flexible = version >= FLEXIBLE
     cursor = WireReader(frame, position, flexible, client_limit=client_limit)
     replica_id = cursor.int32() if version < 15 else -1
-    max_wait_ms, min_bytes, max_bytes = cursor.int32(), cursor.int32(), cursor.int32()
+    max_wait_ms = cursor.int32()
+    min_bytes = cursor.int32()
+    max_bytes = cursor.int32()
     isolation_level = cursor.int8()
     session_id, session_epoch = (cursor.int32(), cursor.int32()) if version >= SESSIONS else (0, -1)
     partitions: list[FetchPartition] = []
@@ -111,7 +113,8 @@ def _read_topic(cursor: WireReader, version: int, partitions: list[FetchPartitio
 def _read_tags(cursor: WireReader, replica_id: int) -> int:
     """Reads the request's tagged fields, of which only the replica id matters, and returns that id."""
     for _ in range(cursor.tag_count()):
-        tag, size = cursor.uvarint(), cursor.uvarint()
+        tag = cursor.uvarint()
+        size = cursor.uvarint()
         inner = WireReader(cursor.view(size))
         if tag == 1:
             replica_id = inner.int32()

@@ -41,12 +41,12 @@ Answered = tuple[FetchPartition, FetchOutcome]
 
 
 def partition_key(partition: FetchPartition) -> PartitionKey:
-    """The key of a partition: by topic id if the request names topics by id, else by topic name."""
+    """Returns the key of a partition: by topic id if the request names topics by id, else by topic name."""
     return partition.topic_id or partition.topic, partition.partition
 
 
 def next_epoch(epoch: int) -> int:
-    """The epoch of a session's next request. It wraps around to 1, because 0 opens a session."""
+    """Returns the epoch of a session's next request. It wraps around to 1, because 0 opens a session."""
     return 1 if epoch == 2**31 - 1 else epoch + 1
 
 
@@ -101,7 +101,10 @@ class FetchSession:
             self.partitions.pop((topic_id or topic, number), None)
 
     def take(self, answered: Sequence[Answered]) -> list[Answered]:
-        """The partitions to include in the response. Those with records move to the end, so that each gets served."""
+        """Returns the partitions to include in the response.
+
+        Those with records move to the end, so that each gets served.
+        """
         changed = []
         for partition, outcome in answered:
             key = partition_key(partition)
@@ -130,7 +133,7 @@ class FetchContext:
         self._response = response
 
     def response(self, answered: Sequence[Answered]) -> tuple[ErrorCode, int, Sequence[Answered]]:
-        """The error for the whole response, the session's id, and the partitions to include."""
+        """Returns the error for the whole response, the session's id, and the partitions to include."""
         return self._response(answered)
 
 
@@ -138,7 +141,10 @@ class FetchSessions:
     """The cache of all sessions of a broker."""
 
     def __init__(self, sessions_max: int, new_id: Callable[[], int], *, eviction_ms: int = EVICTION_MS) -> None:
-        """`new_id` returns random ids, so that after a restart no client continues the session of another."""
+        """Creates an empty cache.
+
+        `new_id` returns random ids, so that after a restart no client continues the session of another.
+        """
         self._sessions_max = sessions_max
         self._new_id = new_id
         self._eviction_ms = eviction_ms
@@ -200,7 +206,7 @@ class FetchSessions:
         return FetchContext(wanted, lambda answered: _incremental(session, expected, answered))
 
     def wanted(self, request: FetchRequest, owner: str = "") -> Sequence[FetchPartition]:
-        """The partitions that a request is for, with those that only its session names. Changes nothing."""
+        """Returns the partitions that a request is for, with those that only its session names. Changes nothing."""
         session = self._owned(request.session_id, owner)
         if session is None or request.session_epoch != session.epoch:
             return request.partitions
@@ -234,22 +240,23 @@ class FetchSessions:
         return ErrorCode.NONE, session_id, answered
 
     def _count(self, session: FetchSession, user: str) -> bool:
-        """False if the session's partitions exceed the user's share."""
+        """Counts the session's partitions, and returns False if they exceed the user's share."""
         self.budget.release(session)
         return self.budget.take(session, user, len(session.partitions))
 
     def _evict_for(self, size: int, now_ms: int) -> bool:
-        """True if a session with `size` partitions may open. If needed, evicts a stale or a smaller session."""
+        """Returns True if a session with `size` partitions may open. If needed, evicts a stale or a smaller session."""
         if self._sessions_max <= 0:
             return False
         if len(self._sessions) < self._sessions_max or self._evict_stale(now_ms):
             return True
         if now_ms < self._refused_until_ms and size <= self._refused_size:
             return False
-        settled = [each for each in self._sessions.values() if now_ms - each.created_ms > self._eviction_ms]
-        smallest = min(settled, key=lambda each: (each.cached_size, each.session_id), default=None)
+        settled = [session for session in self._sessions.values() if now_ms - session.created_ms > self._eviction_ms]
+        smallest = min(settled, key=lambda session: (session.cached_size, session.session_id), default=None)
         if smallest is None or (size, 0) < (smallest.cached_size, smallest.session_id):
-            self._refused_until_ms, self._refused_size = now_ms + _REFUSAL_MS, size
+            self._refused_until_ms = now_ms + _REFUSAL_MS
+            self._refused_size = size
             return False
         self._remove(smallest)
         return True

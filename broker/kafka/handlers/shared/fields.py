@@ -14,27 +14,30 @@ _MESSAGE_LENGTH_MAX = 4000
 
 
 def milliseconds(time: timedelta) -> int:
-    """A request's time in milliseconds. Negative values are kept."""
+    """Returns a request's time in milliseconds. Negative values are kept."""
     return time // _ONE_MS
 
 
 def number(value: int | None) -> int:
-    """The value, or -1 for None."""
+    """Returns the value, or -1 for None."""
     return NONE_ID if value is None else value
 
 
 def leader_epoch(value: int) -> LeaderEpoch | None:
-    """The epoch, or None if the client wants no check."""
+    """Returns the epoch, or None if the client wants no check."""
     return None if value < 0 else LeaderEpoch(value)
 
 
 def topic_id(value: UUID | None) -> TopicId | None:
-    """The topic id, or None if the request has none or the zero id."""
+    """Returns the topic id, or None if the request has none or the zero id."""
     return None if value is None or value.int == 0 else TopicId(int=value.int)
 
 
 def error_message(error: ErrorCode, message: str = "") -> str | None:
-    """The message for an error: `message` if there is one, else the error's default text. None without an error."""
+    """Returns the message for an error: `message` if there is one, else the error's default text.
+
+    None without an error.
+    """
     if not error:
         return None
     message = message or error.message

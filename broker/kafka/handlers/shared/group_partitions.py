@@ -9,7 +9,7 @@ from ...context import RequestContext
 
 
 def assignment_by_id(partitions: Partitions | None, context: RequestContext) -> Any:
-    """For a heartbeat; None means that it has not changed."""
+    """Converts an assignment for a heartbeat; None means that it has not changed."""
     if partitions is None:
         return None
     schema = context.schema
@@ -21,7 +21,7 @@ def assignment_by_id(partitions: Partitions | None, context: RequestContext) -> 
 
 
 def assignment_with_names(partitions: Partitions, context: RequestContext) -> Any:
-    """For a description. It leaves out topics that were deleted, because they have no name."""
+    """Converts an assignment for a description. It leaves out topics that were deleted, because they have no name."""
     schema = context.schema
     names = context.broker.image().topic_names
     return schema.Assignment(

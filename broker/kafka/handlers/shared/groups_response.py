@@ -25,7 +25,8 @@ async def encode_each(
 
     :param error: the error for the whole response, if the response has such a field.
     """
-    result, time_slice = WireWriter(flexible), TimeSlice()
+    result = WireWriter(flexible)
+    time_slice = TimeSlice()
     if has_throttle_time:
         result.int32(0)
     if error is not None:

@@ -21,24 +21,24 @@ class LeaderHints:
     """The hints of one response. It has the address of each leader once, at its end."""
 
     def __init__(self, image: MetadataImage, listener: str) -> None:
-        """`listener` is the name of the one that the client uses."""
+        """Begins the hints of one response. `listener` is the name of the one that the client uses."""
         self._image = image
         self._listener = listener
         self._leaders: dict[BrokerId, BrokerRegistration] = {}
 
     def current_leader(self, topic: str, number: int) -> tuple[int, int] | None:
-        """The id of the leader, and its epoch. None for a partition that is not in the metadata image."""
-        found = self._image.topics.get(topic)
-        if found is None or not 0 <= number < len(found.partitions):
+        """Returns the id of the leader, and its epoch. None for a partition that is not in the metadata image."""
+        topic_image = self._image.topics.get(topic)
+        if topic_image is None or not 0 <= number < len(topic_image.partitions):
             return None
-        partition = found.partitions[number]
+        partition = topic_image.partitions[number]
         broker = None if partition.leader is None else self._image.brokers.get(partition.leader)
         if broker is not None and self._listener in broker.endpoints:
             self._leaders[broker.broker_id] = broker
         return NONE_ID if partition.leader is None else partition.leader, partition.leader_epoch
 
     def current_leader_tag(self, tag: int, topic: str, number: int) -> bytes:
-        """The tagged field CurrentLeader. Empty for a partition that is not in the metadata image."""
+        """Returns the tagged field CurrentLeader. Empty for a partition that is not in the metadata image."""
         leader = self.current_leader(topic, number)
         if leader is None:
             return b""
@@ -49,7 +49,7 @@ class LeaderHints:
         return tagged(tag, result.getvalue())
 
     def write_node_endpoints(self, result: WireWriter) -> None:
-        """The array NodeEndpoints, with the leaders that were named."""
+        """Writes the array NodeEndpoints, with the leaders that were named."""
         result.count(len(self._leaders))
         for broker_id, broker in self._leaders.items():
             endpoint = broker.endpoints[self._listener]
@@ -60,7 +60,7 @@ class LeaderHints:
             result.raw(_NO_TAGGED_FIELDS)
 
     def node_endpoints_tag(self, tag: int) -> Sequence[bytes]:
-        """The tagged field NodeEndpoints. No field if no leader was named."""
+        """Returns the tagged field NodeEndpoints. No field if no leader was named."""
         if not self._leaders:
             return NO_TAGS
         result = WireWriter(True)

@@ -40,7 +40,9 @@ class TopicDescriptions:
     _signature: object = None
 
     def of(self, image: MetadataImage, listener: str, version: int, operations: int) -> EncodedTopics:
-        """The encoder for topics of this image, for a listener, in one version and with these authorized operations."""
+        """Returns the encoder for topics of this image, for a listener, in one version and with these authorized
+        operations.
+        """
         if self._brokers is not image.brokers:
             self._take_brokers(image)
         key = listener, version, operations
@@ -58,7 +60,8 @@ class TopicDescriptions:
         }
         if signature != self._signature:
             self._variants.clear()
-        self._brokers, self._signature = image.brokers, signature
+        self._brokers = image.brokers
+        self._signature = signature
 
 
 class EncodedTopics:
@@ -78,7 +81,8 @@ class EncodedTopics:
 
     def take(self, image: MetadataImage) -> None:
         """Switches to a newer image with the same brokers. Deleted topics are removed from the cache now and then."""
-        self._image, self._alive = image, alive_brokers(image, self._listener)
+        self._image = image
+        self._alive = alive_brokers(image, self._listener)
         if len(self._encoded) > 2 * len(image.topics) + 100:
             self._encoded = {
                 topic_id: entry for topic_id, entry in self._encoded.items() if topic_id in image.topic_names
@@ -109,7 +113,10 @@ class EncodedTopics:
         return self._topic(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name, id_bytes, 0, b"")
 
     def with_operations(self, topic: bytes, operations: int) -> bytes:
-        """The encoded topic with the operations of one client. Everything else in it is the same for all clients."""
+        """Returns the encoded topic with the operations of one client.
+
+        Everything else in it is the same for all clients.
+        """
         end = len(topic) - len(self._tail)
         return b"".join((topic[: end - _INT32.size], _INT32.pack(operations), self._tail))
 
@@ -134,7 +141,8 @@ class EncodedTopics:
     def _partition(self, partition: PartitionImage) -> bytes:
         version = self._version
         leader_id, error = self._leader_of(partition)
-        replicas, isr = partition.replicas, partition.isr
+        replicas = partition.replicas
+        isr = partition.isr
         if version == 0:
             replicas = tuple(replica for replica in replicas if replica in self._alive)
             isr = tuple(member for member in isr if member in self._alive)
@@ -151,13 +159,13 @@ class EncodedTopics:
         return b"".join((head, self._brokers(replicas), self._brokers(isr), offline, self._tail))
 
     def _leader_of(self, partition: PartitionImage) -> LeaderView:
-        found = self._leaders.get(partition.leader)
-        if found is None:
-            found = leader_of(self._image, partition, self._listener)
-            if found.error is ErrorCode.LISTENER_NOT_FOUND and self._version < 6:
-                found = LeaderView(found.leader_id, ErrorCode.LEADER_NOT_AVAILABLE)
-            self._leaders[partition.leader] = found
-        return found
+        leader = self._leaders.get(partition.leader)
+        if leader is None:
+            leader = leader_of(self._image, partition, self._listener)
+            if leader.error is ErrorCode.LISTENER_NOT_FOUND and self._version < 6:
+                leader = LeaderView(leader.leader_id, ErrorCode.LEADER_NOT_AVAILABLE)
+            self._leaders[partition.leader] = leader
+        return leader
 
     def _brokers(self, broker_ids: tuple[BrokerId, ...]) -> bytes:
         encoded = self._replica_sets.get(broker_ids)
@@ -168,12 +176,13 @@ class EncodedTopics:
         return encoded
 
     def array_length(self, count: int) -> bytes:
-        """The length in front of an array's elements."""
+        """Returns the length in front of an array's elements."""
         return encoded_count(count, self._flexible)
 
     async def topics(self, topics: Sequence[TopicImage]) -> list[bytes]:
         """Encodes many topics, in time slices, so that other tasks can run."""
-        encoded, time_slice = [], TimeSlice()
+        encoded = []
+        time_slice = TimeSlice()
         for topic in topics:
             encoded.append(self.topic(topic))
             await time_slice.pause()

@@ -18,7 +18,7 @@ from .share_sessions import FINAL_EPOCH, ShareSession
 MEMBER_ID_LENGTH_MAX: Final = 36
 """That of a UUID. Kafka takes no longer one."""
 _NO_TOPIC: Final = TopicId(int=0)
-_TYPES: Final = {int(each): each for each in AcknowledgeType if each is not AcknowledgeType.RETURN}
+_TYPES: Final = {int(kind): kind for kind in AcknowledgeType if kind is not AcknowledgeType.RETURN}
 _NONE: Final = ErrorCode.NONE
 _NO_THROTTLE_TIME: Final = bytes(4)
 _NO_ERROR: Final = bytes(3)  # the code 0, and null for the message
@@ -36,7 +36,7 @@ class Refusal(NamedTuple):
 
 
 def refusal_of(request: Any, context: RequestContext) -> Refusal | None:
-    """Why the request is refused, whatever its session is."""
+    """Returns why the request is refused, whatever its session is."""
     if not request.group_id:
         return Refusal(ErrorCode.INVALID_REQUEST, "the group id must not be empty")
     if error := context.shares.group_error(request.group_id):
@@ -59,20 +59,23 @@ def partition_of(topic: Any, number: int) -> TopicIdPartition:
 async def acknowledge(
     request: Any, session: ShareSession, context: RequestContext, *, names_all: bool = False
 ) -> Errors:
-    """The outcome for each partition with acknowledgements, or with `names_all` for each of the request, once they are
-    stored. Closes the session if asked to."""
+    """Stores the acknowledgements.
+
+    Returns the outcome for each partition that has some, or with `names_all` for each of the request. Closes the
+    session if asked to.
+    """
     batches: dict[TopicIdPartition, list[Any]] = {}
     for topic in request.topics:
-        for each in topic.partitions:
-            if names_all or each.acknowledgement_batches:
-                batches.setdefault(partition_of(topic, each.partition_index), []).extend(each.acknowledgement_batches)
+        for entry in topic.partitions:
+            if names_all or entry.acknowledgement_batches:
+                batches.setdefault(partition_of(topic, entry.partition_index), []).extend(entry.acknowledgement_batches)
     errors: Errors = {}
     valid: dict[TopicIdPartition, list[Acknowledgement]] = {}
     for partition, of_partition in batches.items():
-        found = acknowledgements_of(of_partition, getattr(request, "is_renew_ack", False))
-        errors[partition] = ErrorCode.INVALID_REQUEST if found is None else _NONE
-        if found:
-            valid[partition] = found
+        parsed = acknowledgements_of(of_partition, getattr(request, "is_renew_ack", False))
+        errors[partition] = ErrorCode.INVALID_REQUEST if parsed is None else _NONE
+        if parsed:
+            valid[partition] = parsed
     # Also without acknowledgements: the call counts as a sign of life.
     errors.update(await context.shares.acknowledge(session.member, valid))
     if request.share_session_epoch == FINAL_EPOCH:
@@ -81,11 +84,16 @@ async def acknowledge(
 
 
 def acknowledgements_of(batches: Sequence[Any], may_renew: bool) -> list[Acknowledgement] | None:
-    """None unless the batches ascend, and each has one valid type for all its offsets or one for each of them."""
+    """Converts the batches.
+
+    Returns None unless they ascend, and each has one valid type for all its offsets or one for each of them.
+    """
     result = []
     next_offset = 0
     for batch in batches:
-        first, last, numbers = batch.first_offset, batch.last_offset, batch.acknowledge_types
+        first = batch.first_offset
+        last = batch.last_offset
+        numbers = batch.acknowledge_types
         if not next_offset <= first <= last or len(numbers) not in (1, last - first + 1):
             return None
         next_offset = last + 1
@@ -103,7 +111,7 @@ class ShareResponse:
     """Encodes a response of either API. By hand, because kio copies the records several times."""
 
     def __init__(self, context: RequestContext, refusal: Refusal | None, lock_ms: int | None) -> None:
-        """`lock_ms` is None in versions without that field."""
+        """Begins a response. `lock_ms` is None in versions without that field."""
         self.out = WireWriter(flexible=True)
         self._context = context
         self._hints: LeaderHints | None = None
@@ -132,7 +140,7 @@ class ShareResponse:
         self.out.raw(_NO_LEADER if leader is None else _LEADER.pack(*leader, 0))
 
     def finish(self, partitions: Collection[TopicIdPartition], write: Callable[[TopicIdPartition], None]) -> bytes:
-        """The whole response. `write` adds the fields that follow the number of a partition."""
+        """Returns the whole response. `write` adds the fields that follow the number of a partition."""
         topics: dict[TopicId, list[TopicIdPartition]] = {}
         for partition in partitions:
             topics.setdefault(partition.topic_id, []).append(partition)

@@ -42,7 +42,7 @@ class ShareSession:
     def change(
         self, added: Iterable[TopicIdPartition], forgotten: Iterable[TopicIdPartition], limit: ClientLimit
     ) -> bool:
-        """False if the session now has more partitions than the client can have a use for."""
+        """Adds and removes partitions. Returns False if the session now has more than the client can use."""
         size_before = len(self.partitions)
         self.partitions.update(dict.fromkeys(added))
         for partition in forgotten:
@@ -63,7 +63,10 @@ class ShareSessions:
         return len(self._sessions)
 
     def open(self, member: ShareMember, client: ClientIdentity, connection_id: int) -> ShareSession:
-        """The session lasts as long as `member`. Opening that has already closed the member's earlier session."""
+        """Opens a session, which lasts as long as `member`.
+
+        Opening that has already closed the member's earlier session.
+        """
         session = self._sessions[member.group_id, member.member_id] = ShareSession(member, client, connection_id)
         self._by_connection.setdefault(connection_id, {})[session] = None
         member.close_when_idle(lambda: self._forget(session))
@@ -75,14 +78,14 @@ class ShareSessions:
         return self.budget.take(session, session.client.owner, len(session.partitions))
 
     def is_of(self, group_id: str, member_id: str, client: ClientIdentity) -> bool:
-        """True if the member has a session here, which this client's user has opened."""
+        """Returns True if the member has a session here, which this client's user has opened."""
         session = self._sessions.get((group_id, member_id))
         return session is not None and session.client.principal == client.principal
 
     def resume(
         self, group_id: str, member_id: str, epoch: int, client: ClientIdentity, connection_id: int
     ) -> ShareSession | ErrorCode:
-        """The session for a request that does not open one. A wrong epoch leaves it as it is."""
+        """Returns the session for a request that does not open one. A wrong epoch leaves it as it is."""
         session = self._sessions.get((group_id, member_id))
         if session is None or session.client.principal != client.principal:
             return ErrorCode.SHARE_SESSION_NOT_FOUND

@@ -9,7 +9,7 @@ from ....groups.streams.topology import TaskId, by_subtopology
 
 
 def task_ids(tasks: Iterable[TaskId], schema: Any) -> tuple[Any, ...]:
-    """A list of tasks, as kio's objects."""
+    """Returns a list of tasks, as kio's objects."""
     return tuple(
         schema.TaskIds(subtopology_id=subtopology_id, partitions=tuple(partitions))
         for subtopology_id, partitions in by_subtopology(tasks).items()

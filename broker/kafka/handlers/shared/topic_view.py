@@ -21,12 +21,12 @@ class LeaderView(NamedTuple):
 
 
 def endpoint_of(broker: BrokerRegistration | None, listener: str) -> Endpoint | None:
-    """The address of the broker's listener with this name, or None if it has none."""
+    """Returns the address of the broker's listener with this name, or None if it has none."""
     return None if broker is None else broker.endpoints.get(listener)
 
 
 def alive_brokers(image: MetadataImage, listener: str) -> dict[BrokerId, Endpoint]:
-    """The brokers that are not fenced and their endpoints for this listener, sorted by id."""
+    """Returns the brokers that are not fenced and their endpoints for this listener, sorted by id."""
     return {
         broker_id: broker.endpoints[listener]
         for broker_id, broker in sorted(image.brokers.items())
@@ -35,7 +35,7 @@ def alive_brokers(image: MetadataImage, listener: str) -> dict[BrokerId, Endpoin
 
 
 def controller_id(broker_id: BrokerId, alive: dict[BrokerId, Endpoint]) -> int:
-    """The broker that clients take for the controller. Any live one will do, because brokers forward commands.
+    """Returns the broker that clients take for the controller. Any live one will do, because brokers forward commands.
 
     KRaft brokers also name a broker here, as clients cannot reach the controllers.
     """
@@ -45,7 +45,7 @@ def controller_id(broker_id: BrokerId, alive: dict[BrokerId, Endpoint]) -> int:
 
 
 def leader_of(image: MetadataImage, partition: PartitionImage, listener: str) -> LeaderView:
-    """The leader of a partition, by the rules of Kafka's `KRaftMetadataCache.getPartitionMetadata`."""
+    """Returns the leader of a partition, by the rules of Kafka's `KRaftMetadataCache.getPartitionMetadata`."""
     leader = partition.leader
     broker = None if leader is None else image.brokers.get(leader)
     if leader is None or broker is None:
@@ -56,14 +56,14 @@ def leader_of(image: MetadataImage, partition: PartitionImage, listener: str) ->
 
 
 def offline_replicas(partition: PartitionImage, alive: dict[BrokerId, Endpoint]) -> tuple[BrokerId, ...]:
-    """The replicas on brokers that are not alive, or have no such listener."""
+    """Returns the replicas on brokers that are not alive, or have no such listener."""
     # The loop avoids building a tuple: nearly always no replica is offline.
     for replica in partition.replicas:
         if replica not in alive:
-            return tuple(each for each in partition.replicas if each not in alive)
+            return tuple(replica for replica in partition.replicas if replica not in alive)
     return ()
 
 
 def broker_fields(image: MetadataImage, broker_id: BrokerId, endpoint: Endpoint) -> dict[str, Any]:
-    """Host, port and rack, under the field names that all responses use."""
+    """Returns host, port and rack, under the field names that all responses use."""
     return {"host": endpoint.host, "port": endpoint.port, "rack": image.brokers[broker_id].rack}

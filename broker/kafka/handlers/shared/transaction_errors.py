@@ -11,7 +11,10 @@ if TYPE_CHECKING:
 
 
 def known_error(error: ErrorCode, context: RequestContext, fenced_since: int) -> ErrorCode:
-    """PRODUCER_FENCED is INVALID_PRODUCER_EPOCH in versions of an API before `fenced_since` (KIP-588)."""
+    """Returns the error as this version knows it.
+
+    PRODUCER_FENCED is INVALID_PRODUCER_EPOCH in versions of an API before `fenced_since` (KIP-588).
+    """
     if error is ErrorCode.PRODUCER_FENCED and context.api_version < fenced_since:
         return ErrorCode.INVALID_PRODUCER_EPOCH
     return error
