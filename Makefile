@@ -25,23 +25,7 @@ help:  ## list all targets
 	    line = line " " words[i] } \
 	  print line }' Makefile
 
-# Installs the packages $(2) into the environment $(1). uv takes a fraction of pip's time, so it is tried first: the one on
-# the PATH, or else one that pip puts into $(VENV). It does not read pip's configuration, so it is given pip's index, and
-# is not used if that configuration has several indexes or restricts the packages.
-# The editable install's warnings do not apply to Klamm.
-define install
-	@config="$$($(PIP) config list)"; index="$$(echo "$$config" | sed -n "s/^[^=]*\.index-url='\(.*\)'/\1/p" | sort -u)"; \
-	if test -n "$$index"; then export UV_INDEX_URL="$${UV_INDEX_URL:-$$index}"; fi; \
-	uv="$$(command -v uv || echo $(BIN)/uv)"; \
-	{ ! echo "$$config" | grep -qE '\.(no-index|extra-index-url|constraint|require-hashes|only-binary)=' && test "$$(echo "$$index" | wc -l)" -eq 1 && \
-	  { test -x "$$uv" || $(PIP) install --quiet --only-binary uv uv; } && \
-	  "$$uv" pip install --quiet --python $(1)/bin/python $(2); } >$(1)/uv.log 2>&1 || \
-	{ echo "Installing with pip, which is slower than uv"; PYTHONWARNINGS=ignore $(1)/bin/$(PIP_COMMAND) install --quiet $(2); }
-endef
-PIP_COMMAND := python -m pip --disable-pip-version-check
-PIP := $(BIN)/$(PIP_COMMAND)
-RUN_PACKAGES := --editable '.[console,registry]'
-DEV_PACKAGES := --editable '.[dev,iceberg,registry]'
+INSTALL := scripts/install $(VENV)
 
 # A half-made environment is removed: the next run would take it for a complete one.
 $(BIN)/python:
@@ -52,14 +36,14 @@ $(BIN)/python:
 
 $(VENV)/.run: pyproject.toml | $(BIN)/python
 	@echo "Installing the dependencies of a cluster"
-	$(call install,$(VENV),$(RUN_PACKAGES))
+	@$(INSTALL) $(VENV) --editable '.[console,registry]'
 	@touch $@
 
 # Unlike pip, uv compiles no bytecode by default. The workers of the first test run would then each compile the same modules.
 $(VENV)/.dev: export UV_COMPILE_BYTECODE = 1
 $(VENV)/.dev: pyproject.toml | $(BIN)/python
 	@echo "Installing the dependencies for development"
-	$(call install,$(VENV),$(DEV_PACKAGES))
+	@$(INSTALL) $(VENV) --editable '.[dev]'
 	@mkdir -p .types && ln -sfn .. .types/klamm
 	@touch $@ $(VENV)/.run
 
@@ -99,36 +83,16 @@ wheels: LOCAL ?= $(shell test "$$(uname)" != Linux || docker info >/dev/null 2>&
 $(WHEEL_TOOLS)/.made: Makefile | $(BIN)/python
 	@echo "Installing the tools that build wheels"
 	@$(BIN)/python -m venv --clear $(WHEEL_TOOLS)
-	$(call install,$(WHEEL_TOOLS),$(WHEEL_PACKAGES))
+	@$(INSTALL) $(WHEEL_TOOLS) $(WHEEL_PACKAGES)
 	@touch $@
-
-# Installs the wheel $(1) in a new environment, and checks that it runs a cluster of the build $(2).
-check_wheel = $(BIN)/python -m venv --clear build/wheels/trial && \
-  build/wheels/trial/bin/python -m pip install --quiet --disable-pip-version-check $(1) && \
-  build/wheels/trial/bin/python -I tests/packaging/builds/check_install.py $(2)
-
-define local_wheel
-	KLAMM_COMPILE=$(or $(KLAMM_COMPILE),1) $(WHEEL_TOOLS)/bin/python -m pip wheel --quiet --disable-pip-version-check \
-	  --no-cache-dir --no-deps --wheel-dir build/wheels dist/*.tar.gz
-	PATH="$(abspath $(WHEEL_TOOLS))/bin:$$PATH" auditwheel repair --wheel-dir dist build/wheels/*.whl
-	$(call check_wheel,dist/*manylinux*.whl,compiled)
-endef
 
 # Each wheel is built from the sdist: in this folder, setuptools would reuse what earlier builds have left in build/.
 wheels: $(WHEEL_TOOLS)/.made  ## build and try the sdist, the pure wheel and the compiled wheels in dist/; without Docker, or with LOCAL=1, compile only for this Python
 	@rm -rf dist build/wheels
 	KLAMM_COMPILE=0 $(WHEEL_TOOLS)/bin/python -m build --quiet --outdir dist .
-	$(call check_wheel,dist/*-any.whl,pure)
-	$(if $(filter-out 0,$(LOCAL)),$(local_wheel),$(WHEEL_TOOLS)/bin/python -m cibuildwheel --output-dir dist dist/*.tar.gz)
+	scripts/check-wheel $(BIN)/python dist/*-any.whl pure
+	$(if $(filter-out 0,$(LOCAL)),scripts/build-local-wheel $(WHEEL_TOOLS),$(WHEEL_TOOLS)/bin/python -m cibuildwheel --output-dir dist dist/*.tar.gz)
 	@ls dist
-
-# Only modules that import something of the system can differ there. Without the others, mypy takes 2 s instead of 12,
-# but knows none of their types. So only its reports of what the system lacks count, and none about a base class.
-mypy_for = @echo mypy --platform $(1); \
-  report=$$($(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --follow-imports skip $$(grep -rlE --include '*.py' \
-    '^ *(import|from) (errno|fcntl|mmap|os|psutil|resource|select|selectors|signal|socket|time)( |$$)' \
-    $(addprefix .types/klamm/,$(2)))); \
-  if test $$? -gt 1; then echo "$$report"; exit 1; fi; ! echo "$$report" | grep -v __init_subclass__ | grep -E '\[(attr-defined|name-defined|call-arg)\]$$'
 
 # The generator of the gRPC code is optional, because it needs an old Python.
 check: dev  ## check style, types, layers and the generated gRPC code
@@ -139,8 +103,8 @@ check: dev  ## check style, types, layers and the generated gRPC code
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	$(call mypy_for,darwin,proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli)
-	$(call mypy_for,win32,proto transport client)
+	scripts/check-platform $(VENV) darwin proto transport cluster faults controller broker client schemas kafka_client registry tables tasks deploy migration console testing cli
+	scripts/check-platform $(VENV) win32 proto transport client
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python -m pytest --quiet tests/packaging/test_imports.py
 
@@ -169,17 +133,21 @@ $(GENERATOR)/.made: Makefile | $(BIN)/python
 	@test -n "$(GENERATOR_PYTHON)" || { echo "$(NO_GENERATOR)."; exit 1; }
 	@echo "Installing the generator of the gRPC code"
 	@$(GENERATOR_PYTHON) -m venv --clear $(GENERATOR)
-	$(call install,$(GENERATOR),$(GENERATOR_PACKAGES))
+	@$(INSTALL) $(GENERATOR) $(GENERATOR_PACKAGES)
 	@touch $@
 
+PROTOC := ../$(GENERATOR)/bin/python -m grpc_tools.protoc -I.
+
+# Every contract gets its messages, and those with a service also get stubs.
 proto: dev $(GENERATOR)/.made  ## generate the gRPC code again
-	cd .types && ../$(GENERATOR)/bin/python -m grpc_tools.protoc -I. --python_out=../$(PROTO_OUT) --grpc_python_out=../$(PROTO_OUT) \
-	  --plugin=protoc-gen-mypy=../$(BIN)/protoc-gen-mypy --plugin=protoc-gen-mypy_grpc=../$(BIN)/protoc-gen-mypy_grpc \
-	  --mypy_out=quiet:../$(PROTO_OUT) --mypy_grpc_out=quiet:../$(PROTO_OUT) klamm/proto/*.proto
+	cd .types && $(PROTOC) --plugin=../$(BIN)/protoc-gen-mypy \
+	  --python_out=../$(PROTO_OUT) --mypy_out=quiet:../$(PROTO_OUT) klamm/proto/*.proto
+	cd .types && $(PROTOC) --plugin=../$(BIN)/protoc-gen-mypy_grpc \
+	  --grpc_python_out=../$(PROTO_OUT) --mypy_grpc_out=quiet:../$(PROTO_OUT) $$(grep -l '^service ' klamm/proto/*.proto)
 
 $(VENV)/.docs: pyproject.toml | $(BIN)/python
 	@echo "Installing the tools that build the site"
-	$(call install,$(VENV),--editable '.[docs]')
+	@$(INSTALL) $(VENV) --editable '.[docs]'
 	@touch $@
 
 # The site brings the script that draws its diagrams, so that its readers' browsers ask no other server.

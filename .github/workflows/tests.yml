@@ -76,7 +76,7 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.13"
-      - run: python -m pip install --editable ".[dev,iceberg,registry]"
+      - run: python -m pip install --editable ".[dev]"
       # No broker runs on Windows, so these tests talk to fake ones. Those left out need a broker's log, uvloop or fork.
       - name: Test the SDK
         run: >-

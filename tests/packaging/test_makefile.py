@@ -59,6 +59,7 @@ def test_uv_installs_from_the_index_of_pip_or_else_pip_installs(
         (tmp_path / name).chmod(0o755)
     (tmp_path / "pip-config").write_text(pip_config, encoding="utf-8")
     (tmp_path / "pyproject.toml").touch()
+    (tmp_path / "scripts").symlink_to(ROOT / "scripts")
     variables = {"PATH": f"{tmp_path / 'tools'}:{os.environ['PATH']}"}
     subprocess.run(["make", "-f", str(MAKEFILE), ".venv/.run"], cwd=tmp_path, env=variables, check=True)
     assert (tmp_path / "calls").read_text(encoding="utf-8").splitlines() == calls
