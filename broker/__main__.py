@@ -41,7 +41,10 @@ def main() -> int:
 
 
 def load_for_testing(load: Callable[[Path], Config], path: Path) -> Config:
-    """:raises KafkaConfigurationError: the node has certificates for other nodes, as one of a real cluster does"""
+    """Loads the configuration of a node that was started with `--testing`.
+
+    :raises KafkaConfigurationError: the node has certificates for other nodes, as one of a real cluster does
+    """
     config = load(path)
     if config.network.certificates is not None or config.network.protections:
         raise KafkaConfigurationError(
@@ -70,7 +73,9 @@ def _run_worker(given: argparse.Namespace) -> int:
 
 
 def exit_code_of(error: Exception) -> int | None:
-    """Another start would end in the same way if the log folder is damaged, or another broker's or cluster's. What the
+    """Returns the exit code for an error, or None if the error is not an expected one.
+
+    Another start would end in the same way if the log folder is damaged, or another broker's or cluster's. What the
     system refuses may be allowed by then, and another process that uses the folder may have ended.
     """
     if isinstance(error, WorkerError):

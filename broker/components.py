@@ -103,7 +103,10 @@ class BrokerComponents:
         make_service: Callable[..., BrokerService] = BrokerService,
         make_records: Callable[..., RecordsService] = RecordsService,
     ) -> None:
-        """`certificates` are those of the gRPC listeners. A test cluster passes subclasses of the two gRPC services."""
+        """Creates the components.
+
+        `certificates` are those of the gRPC listeners. A test cluster passes subclasses of the two gRPC services.
+        """
         self._config = config
         self._clock = clock
         self._controller = controller
@@ -130,11 +133,11 @@ class BrokerComponents:
         return self.metadata.image
 
     def is_connected(self, connection_id: int) -> bool:
-        """True if this connection to the Kafka listener is still open."""
+        """Returns True if this connection to the Kafka listener is still open."""
         return self._kafka is not None and self._kafka.is_connected(connection_id)
 
     def build_tiering(self, cluster_id: str) -> None:
-        """Call it before the first metadata, if the broker has a bucket."""
+        """Creates the components for tiered storage. Call it before the first metadata, if the broker has a bucket."""
         from .bucket.bucket import Bucket, open_store
         from .tiering.metrics import bucket_families, describe_bucket
         from .tiering.tiering import Tiering
@@ -405,7 +408,7 @@ class BrokerComponents:
         )
 
     def _budgets(self) -> list[Budget[Any]]:
-        """The limits on what clients can make this broker hold (docs/security/memory.md)."""
+        """Returns the limits on what clients can make this broker hold (docs/security/memory.md)."""
         context, grpc, watch = self.kafka_context, self.service.memory, self.connections
         budgets: list[Budget[Any]] = [grpc.responses, grpc.large.budget, grpc.calls, grpc.requests, grpc.unprepared]
         budgets += watch.arriving, watch.places, self.share_manager.sessions

@@ -94,12 +94,12 @@ def _parse_node_id(text: str) -> BrokerId:
 
 
 def _parse_log_dirs(text: str) -> tuple[Path, ...]:
-    folders = tuple(Path(each.strip()) for each in parse_text(text).split(",") if each.strip())
+    folders = tuple(Path(part.strip()) for part in parse_text(text).split(",") if part.strip())
     if not folders:
         raise ValueError("must name a directory")
-    for one, other in permutations(folders, 2):
-        if Path(os.path.abspath(one)).is_relative_to(os.path.abspath(other)):
-            raise ValueError(f"{one} is the same as {other}, or is inside it; each must be a directory of its own")
+    for folder, other in permutations(folders, 2):
+        if Path(os.path.abspath(folder)).is_relative_to(os.path.abspath(other)):
+            raise ValueError(f"{folder} is the same as {other}, or is inside it; each must be a directory of its own")
     return folders
 
 
@@ -318,17 +318,17 @@ class BrokerConfig:
         addresses = {
             **{listener.name: listener.listen for listener in self.grpc_listeners},
             NODES_LISTENER: self.listen_for_nodes,
-            **{each.name: each.listen for each in kafka},
+            **{listener.name: listener.listen for listener in kafka},
             HTTP_LISTENER.name: self.monitoring.listen,
         }
         return {name: address.port for name, address in addresses.items() if address is not None}
 
     def of_worker(self, worker_id: BrokerId) -> BrokerConfig:
-        """The settings of one of its workers, which has an id, a folder and ports of its own."""
+        """Returns the settings of one of its workers, which has an id, a folder and ports of its own."""
         number = self.worker_ids.index(worker_id) + 1
         properties = {name: value for name, value in self.properties.items() if name != NUM_WORKERS}
         properties["node.id"] = str(worker_id)
-        properties["log.dirs"] = ",".join(str(worker_folder(each, number)) for each in self.log_dirs)
+        properties["log.dirs"] = ",".join(str(worker_folder(folder, number)) for folder in self.log_dirs)
         properties["listeners"] = moved_listeners(self.listeners, number)
         if self.advertised_listeners:
             properties["advertised.listeners"] = moved_listeners(self.advertised_listeners, number)
@@ -471,7 +471,7 @@ def _batch_size_remarks(topic_defaults: Mapping[str, str]) -> tuple[str, ...]:
 
 
 def _check_bucket(values: ConfigValues) -> None:
-    """Kafka's switch need not be set, and must not contradict the URL."""
+    """Checks the settings of the bucket. Kafka's switch need not be set, and must not contradict the URL."""
     switch, has_url = key_of(ClusterWideConfig, "has_bucket"), values[key_of(BucketConfig, "url")] is not None
     if values.is_given(switch) and values[switch] != has_url:
         raise KafkaConfigurationError(

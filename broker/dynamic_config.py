@@ -50,7 +50,7 @@ class DynamicConfig:
     """One per broker. Lives on its event loop."""
 
     def __init__(self, config: BrokerConfig, prepare: Prepare, problems: Problems) -> None:
-        """`config` is what the file says."""
+        """Starts with `config`, the settings in the broker's file."""
         self._static = config
         self._prepare = prepare
         self._problems = problems
@@ -89,7 +89,9 @@ class DynamicConfig:
             await asyncio.to_thread(look_at_all)
 
     def _honoured(self, settings: Mapping[str, str]) -> dict[str, str]:
-        """Without the keys that Klamm ignores, and the limits for listeners that only other brokers have."""
+        """Returns the settings without the keys that Klamm ignores, and without the limits for listeners that only
+        other brokers have.
+        """
         return {
             name: value
             for name, value in settings.items()
@@ -142,7 +144,10 @@ class DynamicConfig:
         return config, await asyncio.to_thread(self._prepare, config, reads_stores=reads_stores)
 
     def _report_openings(self, config: BrokerConfig) -> None:
-        """A listener may have begun or ceased to ask for certificates."""
+        """Updates the note about listeners that need no login.
+
+        A listener may have begun or ceased to ask for certificates.
+        """
         note = config.openings.get(ProblemKind.OPEN_TO_CLIENTS)
         if note is None:
             self._problems.clear("", NONE_ID, ProblemKind.OPEN_TO_CLIENTS)
@@ -164,7 +169,7 @@ class DynamicConfig:
 
 
 def with_settings(static: BrokerConfig, settings: Mapping[str, str]) -> BrokerConfig:
-    """The settings of a file, with dynamic ones in place of its lines.
+    """Returns the settings of a file, with dynamic ones in place of its lines.
 
     :raises KafkaConfigurationError: they are not valid, would have no effect, or would lock out all clients
     """
@@ -188,16 +193,20 @@ def with_settings(static: BrokerConfig, settings: Mapping[str, str]) -> BrokerCo
 
 
 def _closed(config: BrokerConfig) -> set[str]:
-    return {line for each in (config.kafka.listeners if config.kafka else ()) for line in each.security.closed}
+    return {line for listener in (config.kafka.listeners if config.kafka else ()) for line in listener.security.closed}
 
 
 def _check_effect(static: BrokerConfig, name: str, value: str) -> None:
     listener, general = split_key(name)
     if not is_of_security(name):
         return
-    securities = {each.name: each.security for each in static.client_listeners}
+    securities = {listener.name: listener.security for listener in static.client_listeners}
     kind = "TLS" if general.startswith("ssl.") else "SASL"
-    users = {each for each, security in securities.items() if (security.tls if kind == "TLS" else security.sasl)}
+    users = {
+        listener_name
+        for listener_name, security in securities.items()
+        if (security.tls if kind == "TLS" else security.sasl)
+    }
     if not users or listener not in (None, *users):
         names = ", ".join(sorted(users)) or "none"
         raise KafkaConfigurationError(f"{name} would have no effect; the listeners for clients with {kind}: {names}")
@@ -217,5 +226,5 @@ def _is_file(path: str) -> bool:
         return False
 
 
-def _differing(one: Mapping[str, str], other: Mapping[str, str]) -> list[str]:
-    return sorted(name for name in {*one, *other} if one.get(name) != other.get(name))
+def _differing(settings: Mapping[str, str], other: Mapping[str, str]) -> list[str]:
+    return sorted(name for name in {*settings, *other} if settings.get(name) != other.get(name))

@@ -24,17 +24,17 @@ def parse_overrides(text: str) -> str:
 
 
 def limits_by_address(text: str) -> Mapping[str, int]:
-    """The limit for each address of the hosts. It may wait for DNS.
+    """Returns the limit for each address of the hosts. It may wait for DNS.
 
     :raises KafkaConfigurationError: a host has no address
     """
     limits: dict[str, int] = {}
     for host, limit in _limits(text).items():
         try:
-            found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            addresses = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
         except (OSError, ValueError):
             raise KafkaConfigurationError(f"{OVERRIDES}: the host {host} is not known; write its IP address") from None
-        limits |= {normal_host(str(each[4][0])): limit for each in found}
+        limits |= {normal_host(str(address[4][0])): limit for address in addresses}
     return limits
 
 

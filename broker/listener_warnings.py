@@ -11,17 +11,24 @@ from .listeners import DEFAULT_LISTENERS, LISTENER_PREFIX, ListenerConfig, Liste
 
 
 def listener_remarks(listeners: Sequence[ListenerConfig], properties: Mapping[str, str]) -> tuple[str, ...]:
-    """The lines for a broker's log. `properties` are the lines of its file."""
+    """Returns the lines for a broker's log. `properties` are the lines of its file."""
     return (
         *_forgotten_ports(listeners, properties.get(PROTOCOL_MAP, "")),
         *_unused_client_auth(listeners, properties),
-        *(f"{each.name} {remark}" for each in listeners for remark in _of_protocols(each.security)),
+        *(f"{listener.name} {remark}" for listener in listeners for remark in _of_protocols(listener.security)),
     )
 
 
 def open_to_clients(listeners: Sequence[ListenerConfig], *, has_authorizer: bool) -> str | None:
-    """The note in the status if other machines reach a listener without a login. It is the same on all brokers."""
-    names = sorted(each.name for each in listeners if not (_requires_login(each.security) or each.listen.is_loopback))
+    """Returns the note in the status if other machines reach a listener without a login.
+
+    It is the same on all brokers.
+    """
+    names = sorted(
+        listener.name
+        for listener in listeners
+        if not (_requires_login(listener.security) or listener.listen.is_loopback)
+    )
     if not names:
         return None
     rights = "has the rights of User:ANONYMOUS" if has_authorizer else "can read, change and delete everything"
@@ -31,14 +38,14 @@ def open_to_clients(listeners: Sequence[ListenerConfig], *, has_authorizer: bool
 
 
 def _forgotten_ports(listeners: Sequence[ListenerConfig], protocols: str) -> Iterator[str]:
-    """Clients must say who they are, but a port with a default name was forgotten."""
+    """Yields a warning for each listener with a default name that was left open although others require a login."""
     named = {part.partition(":")[0].strip() for part in protocols.split(",")}
-    protected = [each.name for each in listeners if _requires_login(each.security)]
-    for each in listeners if protected else ():
-        if each.name in DEFAULT_LISTENERS and each.name not in named and not each.listen.is_loopback:
+    protected = [listener.name for listener in listeners if _requires_login(listener.security)]
+    for listener in listeners if protected else ():
+        if listener.name in DEFAULT_LISTENERS and listener.name not in named and not listener.listen.is_loopback:
             yield (
-                f"clients must log in at {', '.join(protected)}, but whoever reaches {each.name}://{each.listen} need "
-                f"not; add {each.name}:SASL_SSL to {PROTOCOL_MAP}, or {each.name}:PLAINTEXT if it is meant to be open"
+                f"clients must log in at {', '.join(protected)}, but whoever reaches {listener.name}://{listener.listen} need "
+                f"not; add {listener.name}:SASL_SSL to {PROTOCOL_MAP}, or {listener.name}:PLAINTEXT if it is meant to be open"
             )
 
 
@@ -47,12 +54,15 @@ def _requires_login(security: ListenerSecurity) -> bool:
 
 
 def _unused_client_auth(listeners: Sequence[ListenerConfig], properties: Mapping[str, str]) -> Iterator[str]:
-    """Apache Kafka warns of this, too: people believe that clients need a password and a certificate."""
-    for each in listeners if properties.get(CLIENT_AUTH.name, "none").lower() != "none" else ():
-        own = f"{LISTENER_PREFIX}{each.name.lower()}.{CLIENT_AUTH.name}"
-        if each.security.sasl is not None and each.security.tls is not None and own not in properties:
+    """Yields a warning for each SASL listener to which the general ssl.client.auth does not apply.
+
+    Apache Kafka warns of this, too: people believe that clients need a password and a certificate.
+    """
+    for listener in listeners if properties.get(CLIENT_AUTH.name, "none").lower() != "none" else ():
+        own = f"{LISTENER_PREFIX}{listener.name.lower()}.{CLIENT_AUTH.name}"
+        if listener.security.sasl is not None and listener.security.tls is not None and own not in properties:
             yield (
-                f"{CLIENT_AUTH.name} does not count for {each.name}, where clients log in by SASL; to ask for "
+                f"{CLIENT_AUTH.name} does not count for {listener.name}, where clients log in by SASL; to ask for "
                 f"certificates there as well, set {own}"
             )
 

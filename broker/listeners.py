@@ -182,7 +182,7 @@ def read_listeners(
     remarks: list[str],
     errors: ConfigErrors,
 ) -> dict[str, ListenerConfig]:
-    """All listeners by name. `properties` are the lines of the file. Adds to `remarks` what has no effect.
+    """Returns all listeners by name. `properties` are the lines of the file. Adds to `remarks` what has no effect.
 
     Each one that could not work gets an error in `errors`, and is left out.
 
@@ -197,7 +197,7 @@ def read_listeners(
     remarks += _unused(properties, protocols)
     for name, protocol in protocols.items():
         remarks += _unused(special[name], {name: protocol})
-    found = {}
+    configs = {}
     for name, address in listeners.items():
         with errors.about():
             limits = {} if name in GRPC_LISTENERS else _limits(name, special[name])
@@ -206,12 +206,15 @@ def read_listeners(
                 security = _security(name, protocols[name], properties, special[name])
             for line in security.closed:
                 warn(line, properties, errors)
-            found[name] = ListenerConfig(address, advertised.get(name), name, security, **limits)
-    return found
+            configs[name] = ListenerConfig(address, advertised.get(name), name, security, **limits)
+    return configs
 
 
 def check_grpc_listener(grpc: ListenerConfig, network: NodeNetwork) -> None:
-    """:raises KafkaConfigurationError: it is protected in a way that gRPC does not have, or that locks out brokers."""
+    """Checks the security settings of a gRPC listener.
+
+    :raises KafkaConfigurationError: it is protected in a way that gRPC does not have, or that locks out brokers.
+    """
     security = grpc.security
     if security.sasl is not None and security.tls is None and not security.sasl.allows_plain_without_tls:
         raise KafkaConfigurationError(
@@ -235,7 +238,9 @@ def check_grpc_listener(grpc: ListenerConfig, network: NodeNetwork) -> None:
 
 
 def _check_grpc_tls(name: str, tls: TlsConfig) -> None:
-    """gRPC for Python has no way to choose versions and ciphers. An operator who sets them would expect others to be
+    """Refuses a choice of TLS versions or ciphers.
+
+    gRPC for Python has no way to choose versions and ciphers. An operator who sets them would expect others to be
     refused.
     """
     versions = "TLSv1.2,TLSv1.3"
@@ -251,7 +256,9 @@ def _check_grpc_tls(name: str, tls: TlsConfig) -> None:
 
 
 def check_nodes_listener(listeners: Mapping[str, Address], network: NodeNetwork) -> None:
-    """Clients have no certificate of a node, so a port for both cannot ask for one.
+    """Checks that protected nodes have a listener of their own.
+
+    Clients have no certificate of a node, so a port for both cannot ask for one.
 
     :raises KafkaConfigurationError: there is no such listener, or it could not be used
     """
@@ -291,8 +298,12 @@ def _advertised_errors(
 
 
 def _unreachable_address_message(name: str, listeners: Mapping[str, Address], controller: Address) -> str:
-    """The error message for an advertised loopback address, with which others would connect to their own machines."""
-    wanted = ",".join(f"{each}://<this machine's address>:{address.port}" for each, address in listeners.items())
+    """Returns the error message for an advertised loopback address, with which others would connect to their own
+    machines.
+    """
+    wanted = ",".join(
+        f"{listener}://<this machine's address>:{address.port}" for listener, address in listeners.items()
+    )
     address = listeners[name]
     return (
         f"listeners: {name} would be advertised as {address}, which other machines cannot reach, but controller "
@@ -307,7 +318,7 @@ def _unreachable_address_message(name: str, listeners: Mapping[str, Address], co
 def _special_properties(
     properties: Mapping[str, str], listeners: Iterable[str], remarks: list[str], errors: ConfigErrors
 ) -> dict[str, dict[str, str]]:
-    """What the file sets for one listener alone: name of the listener, setting, value."""
+    """Returns what the file sets for one listener alone: name of the listener, setting, value."""
     special: dict[str, dict[str, str]] = {name: {} for name in listeners}
     idle = []
     for key, value in properties.items():
@@ -336,8 +347,12 @@ def _special_properties(
 
 
 def _is_of_unknown_mechanism(key: str) -> bool:
-    """True for such as gssapi.sasl.jaas.config, or scram.sha.256.sasl.jaas.config from the name of a variable."""
-    mechanism = next((key.removesuffix(f".{each}") for each in _OF_ONE_MECHANISM if key.endswith(f".{each}")), None)
+    """Returns True for a key such as gssapi.sasl.jaas.config, or scram.sha.256.sasl.jaas.config from the name of a
+    variable.
+    """
+    mechanism = next(
+        (key.removesuffix(f".{suffix}") for suffix in _OF_ONE_MECHANISM if key.endswith(f".{suffix}")), None
+    )
     return mechanism is not None and mechanism.upper() not in MECHANISMS
 
 
@@ -355,7 +370,7 @@ def _limits(name: str, special: dict[str, str]) -> dict[str, int]:
 
 
 def _protocols(listeners: Iterable[str], text: str) -> dict[str, str]:
-    """The protocol of each listener."""
+    """Returns the protocol of each listener."""
     pairs = (part.partition(":") for part in text.split(",") if part.strip())
     given = {name.strip(): protocol.strip() for name, _, protocol in pairs}
     return {name: given.get(name, "PLAINTEXT" if name in DEFAULT_LISTENERS else name) for name in listeners}
@@ -403,7 +418,9 @@ def _security(name: str, protocol: str, properties: Mapping[str, str], special: 
             closed.append(f"refuses all clients: {error}")
             tls = TlsConfig(stores_for_nobody(), ssl.CERT_REQUIRED)
         if has_sasl:
-            resolved = {each: _OF_ONE_LISTENER.resolve(general | own | more) for each, more in of_mechanisms.items()}
+            resolved = {
+                mechanism: _OF_ONE_LISTENER.resolve(general | own | more) for mechanism, more in of_mechanisms.items()
+            }
             sasl = sasl_config(values, resolved, closed, has_tls=has_tls, is_for_kafka=name not in GRPC_LISTENERS)
     except KafkaConfigurationError as error:
         raise KafkaConfigurationError(f"listener {name} ({protocol}): {error}") from None

@@ -195,7 +195,9 @@ class BrokerServer:
         await self._serve()
         await self._workers.wait_until_serving()
         await self._await_brokers(int(os.environ.get(AWAITED_BROKERS_VARIABLE, 0)))
-        kafka = {} if config.kafka is None else {each.name: each.listen.host for each in config.kafka.listeners}
+        kafka = (
+            {} if config.kafka is None else {listener.name: listener.listen.host for listener in config.kafka.listeners}
+        )
         return ServingAt(
             Address(config.listen.host, self._grpc.ports[GRPC_LISTENER]),
             {name: Address(host, self._kafka_ports[name]) for name, host in kafka.items()},
@@ -258,7 +260,10 @@ class BrokerServer:
         await self.components.connections.run(list(listeners), without_logins)
 
     def _cut_off_changed(self) -> None:
-        """Closing the connections also ends what waits on them, such as fetches, joins and streams of jobs."""
+        """Updates the health status, and disconnects the clients if the broker refuses them.
+
+        Closing the connections also ends what waits on them, such as fetches, joins and streams of jobs.
+        """
         self._grpc.health.set_serving(not self.components.cut_off.is_cut_off())
         if self.components.cut_off.refuses_clients():
             self.components.connections.expel_all(CUT_OFF)
@@ -272,13 +277,13 @@ class BrokerServer:
             await components.metadata.wait_for(components.metadata.image.end_offset + 1, METADATA_TIMEOUT_MS)
 
     def metrics(self) -> Iterator[Family]:
-        """All metrics of the broker. There are none before it has registered."""
+        """Yields all metrics of the broker. There are none before it has registered."""
         if not self._has_registered:
             return
         yield from self.components.metrics.families()
 
     def not_ready(self) -> str | None:
-        """What keeps this broker from serving clients, or None.
+        """Returns what keeps this broker from serving clients, or None.
 
         After a start, that includes replicas that have not caught up with their leaders or are being repaired, for up
         to ten minutes. So a rolling restart only has to wait until each broker is ready. Damage that is
@@ -302,7 +307,10 @@ class BrokerServer:
             return missing
         if not self._has_caught_up:
             own = {broker_id, *self._config.worker_ids}
-            behind = sum(len(own.intersection(each.replicas).difference(each.isr)) for _, each in image.partitions())
+            behind = sum(
+                len(own.intersection(partition.replicas).difference(partition.isr))
+                for _, partition in image.partitions()
+            )
             if self._clock.monotonic_ms() - self._serving_since_ms < CATCH_UP_MS_MAX:
                 if behind:
                     return f"{behind} replicas have yet to catch up with their leaders"
@@ -337,8 +345,8 @@ class BrokerServer:
                 await self._controller.cluster_id(timeout_ms=REGISTRATION_TIMEOUT_MS, expected=expected)
             )
             self._controller.cluster_id_expected = expected
-        found = {folder: read_position(self._file_system, folder) for folder in claim.claims}
-        own = {folder: seen for folder, seen in found.items() if seen and expected in (None, seen.cluster_id)}
+        positions = {folder: read_position(self._file_system, folder) for folder in claim.claims}
+        own = {folder: seen for folder, seen in positions.items() if seen and expected in (None, seen.cluster_id)}
         if own:
             self._controller.seen = max(own.values(), key=lambda seen: seen.end_offset)
         return {folder: seen.end_offset for folder, seen in own.items()}
@@ -378,7 +386,7 @@ class BrokerServer:
         self._has_log = True
 
     async def start_or_stop(self) -> ServingAt | None:
-        """Like `start`, but returns None if a stop was requested before the broker served clients.
+        """Starts the broker like `start`, but returns None if a stop was requested before it served clients.
 
         :raises Exception: see `start` and `wait_for_stop`. Also if the start failed while it was being cancelled.
         """
@@ -408,8 +416,10 @@ class BrokerServer:
             endpoints[NODES_LISTENER] = _endpoint(
                 config.advertised_for_nodes or config.listen_for_nodes, self._grpc.nodes_port
             )
-        for each in () if config.kafka is None else config.kafka.listeners:
-            endpoints[each.name] = _endpoint(each.advertised or each.listen, self._kafka_ports[each.name])
+        for listener in () if config.kafka is None else config.kafka.listeners:
+            endpoints[listener.name] = _endpoint(
+                listener.advertised or listener.listen, self._kafka_ports[listener.name]
+            )
         registration = Registration(
             broker_id=config.node_id,
             incarnation_id=uuid.uuid4().bytes,
@@ -585,5 +595,5 @@ def _logged_if_slow(step: str) -> Iterator[None]:
 
 
 def _endpoint(address: Address, port: int) -> Endpoint:
-    """The address to register for a listener that was bound to `port`."""
+    """Returns the address to register for a listener that was bound to `port`."""
     return Endpoint(address.host, address.port or port)

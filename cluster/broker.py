@@ -52,12 +52,12 @@ class BrokerRegistration:
         return self.endpoints.get(NODES_LISTENER) or self.endpoints.get(GRPC_LISTENER)
 
     def with_state(self, *, fenced: bool, in_controlled_shutdown: bool) -> BrokerRegistration:
-        """The same registration with other flags."""
+        """Returns the same registration with other flags."""
         return replace(self, fenced=fenced, in_controlled_shutdown=in_controlled_shutdown)
 
     @classmethod
     def from_record(cls, record: metadata_pb2.RegisterBrokerRecord) -> BrokerRegistration:
-        """The registration that a record states."""
+        """Returns the registration that a record states."""
         return cls(
             broker_id=BrokerId(record.broker_id),
             incarnation_id=record.incarnation_id,
@@ -73,7 +73,7 @@ class BrokerRegistration:
         )
 
     def to_record(self) -> metadata_pb2.MetadataRecord:
-        """The record that states this registration in full."""
+        """Returns the record that states this registration in full."""
         return metadata_pb2.MetadataRecord(
             register_broker=metadata_pb2.RegisterBrokerRecord(
                 broker_id=self.broker_id,

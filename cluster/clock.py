@@ -9,7 +9,10 @@ class Clock(Protocol):
     """Two readings of time; neither sleeps."""
 
     def monotonic_ms(self) -> int:
-        """Milliseconds from some fixed point; never goes back. For time-outs, lag and every order of events."""
+        """Returns the milliseconds since some fixed point.
+
+        They never go back. For time-outs, lag and every order of events.
+        """
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970, UTC; may jump. For timestamps and retention only (rule 28)."""
+        """Returns the milliseconds since 1970 in UTC. They may jump. For timestamps and retention only (rule 28)."""

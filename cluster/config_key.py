@@ -41,7 +41,7 @@ class ConfigKey:
         return None
 
     def normalized(self, value: str) -> str:
-        """The value as it is understood, as text: `true` for `True`. What cannot be read stays as it is."""
+        """Returns the value as it is understood, as text: `true` for `True`. What cannot be read stays as it is."""
         try:
             understood = self.parse(value)
         except ValueError:
@@ -52,7 +52,7 @@ class ConfigKey:
 
 
 def text_of(value: ConfigValue) -> str:
-    """A typed value as text."""
+    """Returns a typed value as text."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 

@@ -32,7 +32,10 @@ class ConfirmedClock:
     """
 
     def __init__(self, clock: Clock, *, settle_ms: int = 0) -> None:
-        """`clock` is the machine's. `settle_ms` is the pause after a jump, if that is more than `SETTLE_MS_MIN`."""
+        """Wraps `clock`, which is the machine's.
+
+        `settle_ms` is the pause after a jump, if that is more than `SETTLE_MS_MIN`.
+        """
         self._clock = clock
         self.monotonic_ms = clock.monotonic_ms  # no method of its own: every request calls it
         self._settle_ms = max(settle_ms, SETTLE_MS_MIN)
@@ -45,7 +48,7 @@ class ConfirmedClock:
         self._confirmed_until_ms = self._settled_at_ms = now_ms
 
     def wall_ms(self) -> int:
-        """The machine's wall time; but that of the majority, if the machine is too far behind it."""
+        """Returns the machine's wall time; but that of the majority, if the machine is too far behind it."""
         wall_ms = self._clock.wall_ms()
         if self._majority_base_ms is None:
             return wall_ms
@@ -53,7 +56,7 @@ class ConfirmedClock:
         return majority_ms if majority_ms - wall_ms > self._skew_max_ms else wall_ms
 
     def own_wall_ms(self) -> int:
-        """The machine's wall time, whatever the other nodes say."""
+        """Returns the machine's wall time, whatever the other nodes say."""
         return self._clock.wall_ms()
 
     @property
@@ -63,14 +66,14 @@ class ConfirmedClock:
         return None if base_ms is None else self._clock.wall_ms() - self.monotonic_ms() - base_ms
 
     def confirmed_wall_ms(self) -> int | None:
-        """The wall time, if data may be deleted by it."""
+        """Returns the wall time, if data may be deleted by it."""
         wall_ms, now_ms = self._look()
         if self._majority_base_ms is None or not self._settled_at_ms <= now_ms < self._confirmed_until_ms:
             return None
         return wall_ms if abs(self._base_ms - self._majority_base_ms) <= self._skew_max_ms else None
 
     def doubt(self) -> str | None:
-        """A sentence for clients if `wall_ms` may be wrong because the clock disagrees with others."""
+        """Returns a sentence for clients if `wall_ms` may be wrong because the clock disagrees with others."""
         if self._is_split:
             return "The clocks of the cluster's nodes disagree, so the leader's may be wrong; see `klamm status`."
         offset_ms = self.offset_ms
@@ -105,28 +108,29 @@ class ConfirmedClock:
 
 
 def confirmed_wall_ms(clock: Clock) -> int | None:
-    """The wall time by which data may be deleted; None while it is in doubt. A clock that is compared with no other,
-    as in a tool that opens a log, is trusted.
+    """Returns the wall time by which data may be deleted; None while it is in doubt.
+
+    A clock that is compared with no other, as in a tool that opens a log, is trusted.
     """
     return clock.confirmed_wall_ms() if isinstance(clock, ConfirmedClock) else clock.wall_ms()
 
 
 def own_wall_ms(clock: Clock) -> int:
-    """The time by which to check what another node has deleted. The majority's time may be that very node's."""
+    """Returns the time by which to check what another node has deleted. The majority's time may be that very node's."""
     return clock.own_wall_ms() if isinstance(clock, ConfirmedClock) else clock.wall_ms()
 
 
 def earliest_wall_ms(clock: Clock) -> int:
-    """The time by which to decide that something is due: the machine's or the majority's, whichever is earlier."""
+    """Returns the time by which to decide that something is due: the machine's or the majority's, whichever is earlier."""
     ahead_ms = clock.offset_ms if isinstance(clock, ConfirmedClock) else None
     return clock.wall_ms() - max(0, ahead_ms or 0)
 
 
 def majority_wall_ms(clock: Clock) -> int:
-    """The time from which to count a delay: the majority's if it is known, otherwise the machine's."""
+    """Returns the time from which to count a delay: the majority's if it is known, otherwise the machine's."""
     return own_wall_ms(clock) - ((clock.offset_ms or 0) if isinstance(clock, ConfirmedClock) else 0)
 
 
 def clock_doubt(clock: Clock) -> str | None:
-    """See `ConfirmedClock.doubt`."""
+    """Returns the result of `ConfirmedClock.doubt`, or None for any other clock."""
     return clock.doubt() if isinstance(clock, ConfirmedClock) else None

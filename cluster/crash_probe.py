@@ -13,7 +13,7 @@ from .broker import Endpoint
 
 
 async def refuses_connections(network: NodeNetwork, endpoint: Endpoint) -> bool:
-    """True if nobody listens at this address of a node. Sends no bytes; the caller limits the time."""
+    """Returns True if nobody listens at this address of a node. Sends no bytes; the caller limits the time."""
     loop = asyncio.get_running_loop()
     try:
         if network.socket_dir is None:

@@ -25,17 +25,17 @@ class Route(NamedTuple):
 
 
 def target_name(name: str) -> str:
-    """The name of an inbox or a ladder without its suffix."""
+    """Returns the name of an inbox or a ladder without its suffix."""
     return name.rpartition(".")[0]
 
 
 def target_of(image: MetadataImage, name: str) -> str | None:
-    """The name of the topic for which this one keeps delayed records; None if it is no inbox and no ladder."""
+    """Returns the name of the topic for which this one keeps delayed records; None if it is no inbox and no ladder."""
     return target_name(name) if name.endswith(SUFFIXES) and image.topic_overrides(name).get(BINDING) else None
 
 
 def route_of(image: MetadataImage, name: str) -> Route:
-    """The route from an inbox or a ladder.
+    """Returns the route from an inbox or a ladder.
 
     :raises InvalidTopicError: there is none; the message says what to do.
     """
@@ -50,14 +50,17 @@ def route_of(image: MetadataImage, name: str) -> Route:
         )
     if image.topic_overrides(ladder).get(BINDING) != str(topic.topic_id):
         raise InvalidTopicError(f"{ladder!r} is missing, or belongs to another topic. {setup_advice(target)}")
-    for each in (target, name, ladder):
-        if image.topic_overrides(each).get(COPY_OF):
-            raise InvalidTopicError(read_only_message(each))
+    for topic_name in (target, name, ladder):
+        if image.topic_overrides(topic_name).get(COPY_OF):
+            raise InvalidTopicError(read_only_message(topic_name))
     return Route(topic.topic_id, image.topics[ladder].topic_id)
 
 
 def retry_ladder(image: MetadataImage, name: str) -> TopicImage | None:
-    """The ladder for the released jobs of a topic. A compacted one has none: a copy would replace a newer value."""
+    """Returns the ladder for the released jobs of a topic.
+
+    A compacted one has none: a copy would replace a newer value.
+    """
     try:
         route_of(image, name + LADDER_SUFFIX)
     except InvalidTopicError:

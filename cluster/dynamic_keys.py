@@ -65,13 +65,15 @@ _VALUE_LENGTH_MAX: Final = 100_000
 
 
 def split_key(name: str) -> tuple[str | None, str]:
-    """The listener that a key is for, in upper case, or None; and the key without the listener and the mechanism."""
-    found = _OF_A_LISTENER.fullmatch(name)
-    return (None, name) if found is None else (found[1].upper(), found[2])
+    """Returns the listener that a key is for, in upper case, or None; and the key without the listener and the
+    mechanism.
+    """
+    match = _OF_A_LISTENER.fullmatch(name)
+    return (None, name) if match is None else (match[1].upper(), match[2])
 
 
 def is_dynamic(name: str) -> bool:
-    """True if the key is one of these."""
+    """Returns True if the key can be set while a broker runs."""
     listener, general = split_key(name)
     if listener is None:
         return name in _OF_ANY_SCOPE or name in _OF_ONE_BROKER
@@ -79,7 +81,7 @@ def is_dynamic(name: str) -> bool:
 
 
 def is_of_security(name: str) -> bool:
-    """True for the keys of TLS and SASL."""
+    """Returns True for the keys of TLS and SASL."""
     return split_key(name)[1] in _OF_SECURITY
 
 
@@ -93,5 +95,5 @@ def scope_error(name: str, *, of_cluster: bool) -> str | None:
 
 
 def dynamic_key(name: str) -> ConfigKey:
-    """A dynamic key as the controllers know it: it takes any text."""
+    """Returns a dynamic key as the controllers know it: it takes any text."""
     return ConfigKey(name, "string", str, None, "", "", _VALUE_LENGTH_MAX)

@@ -77,9 +77,9 @@ def _offset_reset(text: str) -> str:
 
 
 def offset_reset_duration_ms(reset: str) -> int:
-    """How far back a valid value of share.auto.offset.reset reaches; 0 unless it has a duration."""
-    found = _DURATION.fullmatch("by_duration:" + reset.partition(":")[2].upper())
-    parts = () if found is None else zip(found.group(1, 3, 4, 5), (86_400_000, 3_600_000, 60_000, 1_000), strict=True)
+    """Returns how far back a valid value of share.auto.offset.reset reaches; 0 unless it has a duration."""
+    match = _DURATION.fullmatch("by_duration:" + reset.partition(":")[2].upper())
+    parts = () if match is None else zip(match.group(1, 3, 4, 5), (86_400_000, 3_600_000, 60_000, 1_000), strict=True)
     return round(sum(float(text[:-1].replace(",", ".")) * unit_ms for text, unit_ms in parts if text))
 
 
@@ -311,7 +311,7 @@ class GroupSettings:
 
     @classmethod
     def resolve(cls, overrides: Mapping[str, str], broker: BrokerValues) -> GroupSettings:
-        """The settings of a group with these own ones. Heartbeats are always due before the session ends."""
+        """Returns the settings of a group with these overrides. Heartbeats are always due before the session ends."""
         values = {name: _within_limits(name, overrides, broker) for name in GROUP_CONFIG_KEYS}
         for session, heartbeat in _SESSIONS_AND_HEARTBEATS:
             if values[heartbeat] >= values[session]:
@@ -326,7 +326,7 @@ class GroupSettings:
         return cls(**{name.replace(".", "_"): value for name, value in values.items()})
 
     def text(self, name: str) -> str:
-        """The value of a key, as text."""
+        """Returns the value of a key, as text."""
         return text_of(getattr(self, name.replace(".", "_")))
 
 

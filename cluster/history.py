@@ -39,12 +39,14 @@ class History:
         return History((*self.tenures[1 - TENURES_MAX :], tenure))
 
     def tenure_id_at(self, end_offset: int) -> int:
-        """The id of the tenure that the last record before `end_offset` belongs to."""
+        """Returns the id of the tenure that the last record before `end_offset` belongs to."""
         tenure = self._tenure_at(end_offset)
         return UNKNOWN_TENURE if tenure is None else tenure.tenure_id
 
     def contradicts(self, position: MetadataPosition, end_offset: int) -> bool:
-        """True if the log, which ends at `end_offset`, has other records below `position` than the broker has seen."""
+        """Returns True if the log, which ends at `end_offset`, has other records below `position` than the broker has
+        seen.
+        """
         tenure = self._tenure_at(position.end_offset)
         if tenure is None or position.end_offset > end_offset:
             return False
@@ -55,7 +57,7 @@ class History:
         )
 
     def contains(self, position: MetadataPosition, end_offset: int) -> bool:
-        """True if the log, which ends at `end_offset`, has all that the broker has seen."""
+        """Returns True if the log, which ends at `end_offset`, has all that the broker has seen."""
         return position.end_offset <= end_offset and not self.contradicts(position, end_offset)
 
     def _tenure_at(self, end_offset: int) -> Tenure | None:
@@ -64,7 +66,7 @@ class History:
 
 
 def position_of(image: MetadataImage, tenure_id: int) -> MetadataPosition:
-    """The position of a broker that has this image, whose last record belongs to this tenure."""
+    """Returns the position of a broker that has this image, whose last record belongs to this tenure."""
     return MetadataPosition(
         cluster_id=image.cluster_id or "",
         end_offset=image.end_offset,

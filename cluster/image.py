@@ -116,7 +116,7 @@ class MetadataImage:
 
     @classmethod
     def empty(cls) -> MetadataImage:
-        """The image before the first record."""
+        """Returns the image before the first record."""
         return cls(
             end_offset=MetadataOffset(0),
             cluster_id=None,
@@ -176,7 +176,10 @@ class MetadataImage:
             yield MetadataRecord(deleted_topics=DeletedTopicsRecord(topic_ids=self.deleted_topic_ids))
 
     def was_deleted(self, topic_id: TopicId) -> bool:
-        """True if somebody is known to have deleted this topic. A missing topic alone proves nothing (rule 24)."""
+        """Returns True if somebody is known to have deleted this topic.
+
+        A missing topic alone proves nothing (rule 24).
+        """
         return topic_id not in self.topic_names and self.deleted_topic_ids.find(topic_id.bytes) % _ID_BYTES == 0
 
     def topic_by_id(self, topic_id: TopicId) -> TopicImage | None:
@@ -202,19 +205,19 @@ class MetadataImage:
                 yield topic, partition
 
     def is_active(self, broker_id: BrokerId) -> bool:
-        """True if the broker is registered, unfenced and not shutting down."""
+        """Returns True if the broker is registered, unfenced and not shutting down."""
         broker = self.brokers.get(broker_id)
         return broker is not None and broker.active
 
     def node_of(self, broker_id: BrokerId) -> BrokerId:
-        """The broker whose worker this one is, or else itself."""
+        """Returns the broker whose worker this one is, or else itself."""
         broker = self.brokers.get(broker_id)
         return broker_id if broker is None else broker.node_id
 
     @property
     def workers(self) -> dict[BrokerId, BrokerId]:
         """For each registered worker, the broker that has started it."""
-        return {each.broker_id: each.worker_of for each in self.brokers.values() if each.worker_of is not None}
+        return {broker.broker_id: broker.worker_of for broker in self.brokers.values() if broker.worker_of is not None}
 
     @property
     def node_count(self) -> int:
@@ -222,11 +225,13 @@ class MetadataImage:
         return len({broker.node_id for broker in self.brokers.values()})
 
     def cluster_config(self) -> Mapping[str, str]:
-        """The cluster-wide dynamic defaults, under broker-level names."""
+        """Returns the cluster-wide dynamic defaults, under broker-level names."""
         return self.configs.get((CONFIG_RESOURCE_BROKER, CLUSTER_RESOURCE_NAME), {})
 
     def file_settings(self, name: str = CLUSTER_RESOURCE_NAME) -> Mapping[str, str]:
-        """The settings of the whole cluster that nodes have in their files: those in force, or those of one node."""
+        """Returns the settings of the whole cluster that nodes have in their files: those in force, or those of one
+        node.
+        """
         return self.configs.get((CONFIG_RESOURCE_FILE, name), {})
 
     @property
@@ -235,11 +240,11 @@ class MetadataImage:
         return self.configs.get(BUCKET_MARKER[:2], {}).get(BUCKET_MARKER[2], "")
 
     def cluster_defaults(self) -> Mapping[str, str]:
-        """The cluster-wide dynamic defaults, and those from files where there is none."""
+        """Returns the cluster-wide dynamic defaults, and those from files where there is none."""
         return {**self.file_settings(), **self.cluster_config()}
 
     def topic_overrides(self, name: str) -> Mapping[str, str]:
-        """The keys set on the topic itself."""
+        """Returns the keys set on the topic itself."""
         return self.configs.get((CONFIG_RESOURCE_TOPIC, name), {})
 
     def topic_config(
@@ -259,16 +264,16 @@ class MetadataImage:
         return {**self.cluster_config(), **self.broker_overrides(broker_id)}
 
     def broker_overrides(self, broker_id: BrokerId) -> Mapping[str, str]:
-        """The keys set on one broker. A worker also has those of the broker that has started it."""
+        """Returns the keys set on one broker. A worker also has those of the broker that has started it."""
         of_node = self.configs.get((CONFIG_RESOURCE_BROKER, str(self.node_of(broker_id))), {})
         return {**of_node, **self.configs.get((CONFIG_RESOURCE_BROKER, str(broker_id)), {})}
 
     def group_overrides(self, group_id: str) -> Mapping[str, str]:
-        """The keys set on the group itself."""
+        """Returns the keys set on the group itself."""
         return self.configs.get((CONFIG_RESOURCE_GROUP, group_id), {})
 
     def configured(self, resource_type: int) -> list[str]:
-        """The names of the resources of this type that have a key set."""
+        """Returns the names of the resources of this type that have a key set."""
         return [name for kind, name in self.configs if kind == resource_type]
 
 

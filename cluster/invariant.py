@@ -8,6 +8,9 @@ class InvariantError(AssertionError):
 
 
 def invariant(condition: bool, message: str) -> None:
-    """:raises InvariantError: if `condition` is false. Unlike `assert`, it stays under `python -O`."""
+    """Checks a condition that only a bug can make false.
+
+    :raises InvariantError: if `condition` is false. Unlike `assert`, it stays under `python -O`.
+    """
     if not condition:
         raise InvariantError(message)

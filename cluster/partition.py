@@ -118,10 +118,12 @@ class PartitionImage:
     def replicas_in_doubt(self) -> tuple[BrokerId, ...]:
         """Replicas that were passed over without a complete one, and have not yet shown whether they have more."""
         uncompared = self.uncompared_replicas if self.evidence.is_unconfirmed else ()
-        return tuple(each for each in uncompared if each not in (*self.conflicting_replicas, *self.empty_replicas))
+        return tuple(
+            replica for replica in uncompared if replica not in (*self.conflicting_replicas, *self.empty_replicas)
+        )
 
     def is_holder(self, replica: BrokerId) -> bool:
-        """True if this replica had every committed record when it left the ISR, and has the same disk."""
+        """Returns True if this replica had every committed record when it left the ISR, and has the same disk."""
         return replica in self.eligible_leader_replicas or replica in self.evidence.last_known_elr
 
     @property
@@ -130,7 +132,7 @@ class PartitionImage:
         return LeaderEpoch(self.leader_epoch - 1)
 
     def must_keep_log(self, replica: BrokerId) -> bool:
-        """True if this follower must not truncate any record, not even above its high watermark.
+        """Returns True if this follower must not truncate any record, not even above its high watermark.
 
         If the leader asks for that, it stops following and sends a ReplicaConflictCommand. It follows again when the
         leader epoch changes, or when this becomes False, which may happen in the same leader epoch.
@@ -138,7 +140,7 @@ class PartitionImage:
         return replica in self.uncompared_replicas or replica in self.conflicting_replicas
 
     def may_be_last_copy(self, replica: BrokerId) -> bool:
-        """False if another replica leads, and is known to have all committed records of this one."""
+        """Returns False if another replica leads, and is known to have all committed records of this one."""
         is_unsettled = replica in self.uncompared_replicas and self.evidence.is_unconfirmed
         return self.leader in (None, replica) or replica in self.conflicting_replicas or is_unsettled
 

@@ -105,11 +105,11 @@ class Problems:
         self._changed()
 
     def has(self, topic: str, partition: int, kind: ProblemKind.ValueType) -> bool:
-        """True if this node has reported such a problem of its own."""
+        """Returns True if this node has reported such a problem of its own."""
         return _Key(topic, partition, kind, self._broker_id) in self._problems
 
     def current(self) -> list[Problem]:
-        """All problems that last, in the order in which they were first reported."""
+        """Returns all problems that last, in the order in which they were first reported."""
         return list(self._problems.values())
 
     def summary(self) -> ProblemReport:

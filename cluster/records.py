@@ -31,8 +31,10 @@ BUCKET_MARKER: Final = (1001, "", "marker")
 def cluster_record(
     cluster_id: str, first_leader_epoch: int = 0, secret: bytes = b"", metadata_version: int = 0
 ) -> MetadataRecord:
-    """The cluster got its id and its secret, new partitions begin with a higher leader epoch from now on, or a higher
-    level of metadata.version was finalized.
+    """Returns a record about the whole cluster.
+
+    It sets the cluster's id and secret, a higher leader epoch for new partitions, or a higher level of
+    metadata.version.
     """
     return MetadataRecord(
         cluster=metadata_pb2.ClusterRecord(
@@ -45,7 +47,7 @@ def cluster_record(
 
 
 def controller_change_record(controller_id: NodeId | None, controller_epoch: ControllerEpoch) -> MetadataRecord:
-    """A controller became active."""
+    """Returns the record that says that a controller became active."""
     return MetadataRecord(
         controller_change=metadata_pb2.ControllerChangeRecord(
             controller_id=NONE_ID if controller_id is None else controller_id, controller_epoch=controller_epoch
@@ -56,7 +58,7 @@ def controller_change_record(controller_id: NodeId | None, controller_epoch: Con
 def broker_change_record(
     broker_id: BrokerId, broker_epoch: BrokerEpoch, *, fenced: bool, in_controlled_shutdown: bool
 ) -> MetadataRecord:
-    """A broker's flags changed."""
+    """Returns the record that changes a broker's flags."""
     return MetadataRecord(
         broker_registration_change=metadata_pb2.BrokerRegistrationChangeRecord(
             broker_id=broker_id,
@@ -68,24 +70,24 @@ def broker_change_record(
 
 
 def unregister_broker_record(broker_id: BrokerId, broker_epoch: BrokerEpoch) -> MetadataRecord:
-    """A broker was forgotten."""
+    """Returns the record that unregisters a broker."""
     return MetadataRecord(
         unregister_broker=metadata_pb2.UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker_epoch)
     )
 
 
 def topic_record(name: str, topic_id: TopicId) -> MetadataRecord:
-    """A topic exists; its partitions follow."""
+    """Returns the record that creates a topic. The records of its partitions follow it."""
     return MetadataRecord(topic=metadata_pb2.TopicRecord(name=name, topic_id=topic_id.bytes))
 
 
 def remove_topic_record(topic_id: TopicId) -> MetadataRecord:
-    """A topic is gone, with its partitions and its configuration."""
+    """Returns the record that removes a topic, with its partitions and its configuration."""
     return MetadataRecord(remove_topic=metadata_pb2.RemoveTopicRecord(topic_id=topic_id.bytes))
 
 
 def config_record(resource_type: int, resource_name: str, key: str, value: str | None) -> MetadataRecord:
-    """A key has a new value, or with None its default again."""
+    """Returns the record that gives a key a new value, or with None its default again."""
     return MetadataRecord(
         config=metadata_pb2.ConfigRecord(
             resource_type=metadata_pb2.ConfigResourceType.ValueType(resource_type),
@@ -99,7 +101,7 @@ def config_record(resource_type: int, resource_name: str, key: str, value: str |
 def producer_ids_record(
     broker_id: BrokerId | None, broker_epoch: BrokerEpoch | None, next_producer_id: ProducerId
 ) -> MetadataRecord:
-    """Producer ids below `next_producer_id` are given away."""
+    """Returns the record that marks the producer ids below `next_producer_id` as given away."""
     return MetadataRecord(
         producer_ids=metadata_pb2.ProducerIdsRecord(
             broker_id=NONE_ID if broker_id is None else broker_id,
@@ -110,24 +112,24 @@ def producer_ids_record(
 
 
 def access_control_record(entry: AccessControlEntry, *, removed: bool = False) -> MetadataRecord:
-    """An access control entry was added or removed."""
+    """Returns the record that adds or removes an access control entry."""
     return MetadataRecord(
         access_control_entry=metadata_pb2.AccessControlEntryRecord(entry=entry.to_message(), removed=removed)
     )
 
 
 def scram_credential_record(credential: ScramCredential) -> MetadataRecord:
-    """A user has a new credential, in place of the one before for this mechanism."""
+    """Returns the record that sets or replaces a user's credential for one mechanism."""
     return MetadataRecord(scram_credential=metadata_pb2.ScramCredentialRecord(credential=credential.to_message()))
 
 
 def scram_credential_removed_record(credential: ScramCredential) -> MetadataRecord:
-    """A user's credential for one mechanism is gone."""
+    """Returns the record that removes a user's credential for one mechanism."""
     message = security_pb2.ScramCredential(user=credential.user, mechanism=credential.mechanism)
     return MetadataRecord(scram_credential=metadata_pb2.ScramCredentialRecord(credential=message, removed=True))
 
 
 def client_quota_record(entity: QuotaEntity, key: str, limit: float | None) -> MetadataRecord:
-    """Clients have a new limit; None: no limit any more."""
+    """Returns the record that sets a limit for clients, or with None removes it."""
     quota = security_pb2.ClientQuota(entity=entity_parts(entity), key=key, value=limit)
     return MetadataRecord(client_quota=metadata_pb2.ClientQuotaRecord(quota=quota))

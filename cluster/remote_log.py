@@ -31,16 +31,16 @@ def starting_at(record: RemoteLogRecord, start_offset: int) -> RemoteLogRecord:
     """Returns the next record, in which the offsets below `start_offset` are deleted."""
     after = following(record)
     after.start_offset, after.end_offset = max(record.start_offset, start_offset), max(record.end_offset, start_offset)
-    del after.newest[: sum(each.blocks[-1].end_offset <= start_offset for each in record.newest)]
+    del after.newest[: sum(segment.blocks[-1].end_offset <= start_offset for segment in record.newest)]
     if not after.newest:
         after.size_bytes = 0
     return after
 
 
 def needs_bucket(configs: Iterable[Mapping[str, str]]) -> bool:
-    """True if these settings say that a topic is tiered or a node has a bucket. Every broker then needs it."""
+    """Returns True if these settings say that a topic is tiered or a node has a bucket. Every broker then needs it."""
     keys = SYSTEM_ENABLE, REMOTE_STORAGE_ENABLE
-    return any(each.get(key, "").strip().lower() == "true" for each in configs for key in keys)
+    return any(config.get(key, "").strip().lower() == "true" for config in configs for key in keys)
 
 
 def tiering_error(

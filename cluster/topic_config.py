@@ -480,7 +480,8 @@ class TopicConfig:
     def resolve(
         cls, overrides: Mapping[str, str] | None = None, cluster_defaults: Mapping[str, str] | None = None
     ) -> TopicConfig:
-        """The settings from a topic's own keys, then the cluster-wide defaults (broker-level names), then Klamm's.
+        """Returns the settings from a topic's own keys, then the cluster-wide defaults (broker-level names), then
+        Klamm's.
 
         A stored value that cannot be read (checked before it was stored) counts as absent.
         """
@@ -518,7 +519,7 @@ class TopicConfig:
         return RECORD_BATCH_BYTES_MAX if asks_for_more else DECOMPRESSED_BYTES_MAX
 
     def effective_min_insync_replicas(self, replication_factor: int) -> int:
-        """min.insync.replicas for a partition with this many replicas; never more than there are, as in Kafka."""
+        """Returns min.insync.replicas for a partition with this many replicas; never more than there are, as in Kafka."""
         if self.min_insync_replicas is None:
             return 2 if replication_factor >= 3 else 1
         return max(1, min(self.min_insync_replicas, replication_factor))
@@ -526,7 +527,10 @@ class TopicConfig:
 
 @lru_cache(maxsize=1_000)
 def _resolve(overrides: tuple[tuple[str, str], ...], cluster_defaults: tuple[tuple[str, str], ...]) -> TopicConfig:
-    """Cached: every decision about a partition asks for it, and topics have few different settings."""
+    """Resolves a topic's settings.
+
+    The result is cached: every decision about a partition asks for it, and topics have few different settings.
+    """
     topic, cluster = dict(overrides), dict(cluster_defaults)
     values = {key.name.replace(".", "_"): _resolved(key, topic, cluster) for key in _DEFINITIONS}
     if values["remote_storage_enable"] and "cleanup.policy" not in topic:  # a new default must not compact its history
@@ -542,18 +546,18 @@ def _resolved(key: ConfigKey, overrides: Mapping[str, str], cluster_defaults: Ma
 
 
 def default_replication_factor(broker_count: int) -> int:
-    """The replication factor when none is configured: 3, or the number of brokers if there are fewer."""
+    """Returns the replication factor when none is configured: 3, or the number of brokers if there are fewer."""
     return max(1, min(_DEFAULT_REPLICATION_FACTOR_MAX, broker_count))
 
 
 def is_throttled(replicas: str, partition: int, broker_id: int) -> bool:
-    """True if a setting of throttled replicas names this one."""
+    """Returns True if a setting of throttled replicas names this one."""
     return bool(replicas) and (replicas == "*" or f"{partition}:{broker_id}" in _listed(replicas))
 
 
 @lru_cache(maxsize=100)
 def _listed(replicas: str) -> frozenset[str]:
-    """Cached: each partition of a topic asks for it."""
+    """Returns the replicas in a list. The result is cached, because each partition of a topic asks for it."""
     return frozenset(":".join(str(int(number)) for number in word.split(":")) for word in replicas.split(","))
 
 
@@ -574,12 +578,15 @@ def conflict(overrides: Mapping[str, str]) -> str | None:
 
 
 def validate_cluster(key: str, value: str, known: Mapping[str, ConfigKey] = CLUSTER_CONFIG_KEYS) -> str | None:
-    """Like `validate`, for a cluster-wide default (a broker resource without a name)."""
+    """Checks a cluster-wide default (a broker resource without a name), like `validate`."""
     return validate_key(known, "cluster-wide", key, value)
 
 
 def validate_key(keys: Mapping[str, ConfigKey], scope: str, key: str, value: str) -> str | None:
-    """Like `validate`, for any keys. `scope` is the word by which the message calls their owner."""
+    """Checks a setting against any table of keys, like `validate`.
+
+    `scope` is the word by which the message calls their owner.
+    """
     if key not in keys:
         return unknown_key_message(key, keys, scope)
     if len(value) > keys[key].length_max:
@@ -588,7 +595,7 @@ def validate_key(keys: Mapping[str, ConfigKey], scope: str, key: str, value: str
 
 
 def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
-    """The message for an unknown key, which suggests the most similar known one."""
+    """Returns the message for an unknown key, which suggests the most similar known one."""
     shown = key if len(key) <= 80 else key[:80] + "..."
     names = sorted(set(known) - WITHOUT_EFFECT.keys())
     near = get_close_matches(shown, names, n=1, cutoff=0.6)
@@ -612,13 +619,16 @@ def topic_name_error(name: str) -> str | None:
 
 
 def missing_topic_error(name: str) -> ErrorCode:
-    """The error for a missing topic. An invalid name has its own error, so that no client waits for such a topic."""
+    """Returns the error for a missing topic.
+
+    An invalid name has its own error, so that no client waits for such a topic.
+    """
     valid = topic_name_error(name) is None
     return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if valid else ErrorCode.INVALID_TOPIC_EXCEPTION
 
 
 def collision_key(name: str) -> str:
-    """Two topics collide if this is the same for both: metric names do not tell '.' from '_' (Kafka's rule)."""
+    """Returns a key that is equal for colliding names: metric names do not tell '.' from '_' (Kafka's rule)."""
     return name.replace(".", "_")
 
 
@@ -630,5 +640,5 @@ CLUSTER_METADATA_TOPIC: Final = "__cluster_metadata"
 
 
 def is_internal_topic(name: str) -> bool:
-    """True for Kafka's internal topics, and for no other name that begins with two underscores."""
+    """Returns True for Kafka's internal topics, and for no other name that begins with two underscores."""
     return name in INTERNAL_TOPICS

@@ -25,6 +25,6 @@ TUNING_KEYS: Final = tuple(
     for name, kind, parse, default, synonym, reason in _KEYS
 )
 WITHOUT_EFFECT: Final[Mapping[str, str]] = {
-    each: reason for name, _, _, _, synonym, reason in _KEYS for each in (name, synonym) if each
+    key_name: reason for name, _, _, _, synonym, reason in _KEYS for key_name in (name, synonym) if key_name
 }
 """The reason for each of them, by its name for topics and by that for brokers."""

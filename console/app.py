@@ -163,10 +163,13 @@ class LoginMiddleware:
                 await send({"type": "http.response.body"})
 
     async def _enter(self, request: Request) -> Visit | Response | None:
-        """The visit of a request, or the response that begins or refuses one. None if the page is open to all."""
+        """Returns the visit of a request, or the response that begins or refuses one.
+
+        None if the page is open to all.
+        """
         if request.url.path.startswith(_OPEN_TO_ALL):
             return None
-        root = found[0] if (found := _ROOT.match(request.url.path)) else ""
+        root = match[0] if (match := _ROOT.match(request.url.path)) else ""
         page = request.url.path.removeprefix(root)
         if (token := request.query_params.get("token")) and (visit := await self._visitors.enter_by_token(token)):
             return _welcome(request, visit, page)

@@ -22,7 +22,7 @@ class Load:
     topic: Final = "console-demo"
 
     def __init__(self, settings: Mapping[str, Any], admin: Callable[[], AsyncAdmin]) -> None:
-        """`settings` are those of the client."""
+        """Prepares the load, with the client's `settings`."""
         self._settings = settings
         self._admin = admin
         self._tasks: list[asyncio.Task[None]] = []
@@ -40,7 +40,7 @@ class Load:
         return bool(self._tasks)
 
     def to_json(self) -> dict[str, Any] | None:
-        """The counts; None while it does not run."""
+        """Returns the counts; None while it does not run."""
         if not self._tasks:
             return None
         oldest = min(self._waiting.values(), default=time.monotonic())
@@ -56,7 +56,10 @@ class Load:
         }
 
     async def start(self) -> None:
-        """:raises KafkaError: the topic cannot be created"""
+        """Creates the topic and starts the load, unless it is running.
+
+        :raises KafkaError: the topic cannot be created
+        """
         if self._tasks:
             return
         self._reset()

@@ -30,7 +30,10 @@ class FolderNodes(LocalNodes):
     """The nodes of the cluster in a folder."""
 
     def __init__(self, folder: Path) -> None:
-        """:raises ClusterStateError: the folder has no cluster"""
+        """Opens the cluster in a folder.
+
+        :raises ClusterStateError: the folder has no cluster
+        """
         self._folder = folder
         self._layout = StandingCluster.load(folder).layout
 
@@ -46,8 +49,8 @@ class FolderNodes(LocalNodes):
         brokers = [broker for broker in self._layout.brokers if broker.http_port is not None]
         names = urlencode([("name[]", name) for name in (_LOG_END, _LEADER)])
         urls = [f"http://{broker.at(broker.http_port or 0)}/metrics?{names}" for broker in brokers]
-        found = await asyncio.gather(*(asyncio.to_thread(_replicas_at, url) for url in urls))
-        return {broker.node_id: each for broker, each in zip(brokers, found, strict=True)}
+        reports = await asyncio.gather(*(asyncio.to_thread(_replicas_at, url) for url in urls))
+        return {broker.node_id: report for broker, report in zip(brokers, reports, strict=True)}
 
     def act(self, action: str, node: str) -> str:
         """Kills, pauses, resumes or starts a node. Returns what to tell the user. Call it in a thread.
@@ -97,11 +100,11 @@ def _replicas_at(url: str) -> Replicas:
             lines = response.read().decode().splitlines()
     except (OSError, HTTPException):  # it is down, or was killed while it answered
         return Replicas()
-    found: dict[str, dict[tuple[str, int], int]] = {_LOG_END: {}, _LEADER: {}}
+    by_metric: dict[str, dict[tuple[str, int], int]] = {_LOG_END: {}, _LEADER: {}}
     for line in lines:
         metric, _, rest = line.partition("{")
-        if metric in found:
+        if metric in by_metric:
             labels, _, value = rest.rpartition("} ")
             _, topic, _, partition, _ = labels.split('"')
-            found[metric][topic, int(partition)] = int(value)
-    return Replicas(found[_LOG_END], frozenset(found[_LEADER]))
+            by_metric[metric][topic, int(partition)] = int(value)
+    return Replicas(by_metric[_LOG_END], frozenset(by_metric[_LEADER]))

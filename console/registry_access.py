@@ -19,7 +19,10 @@ class RegistryAccess:
     """Makes the requests in threads. Each method raises `RegistryError` if the registry refuses or does not answer."""
 
     def __init__(self, settings: RegistrySettings) -> None:
-        """:raises ValueError, OSError: the URL or a file for TLS cannot be used"""
+        """Creates the client of the registry.
+
+        :raises ValueError, OSError: the URL or a file for TLS cannot be used
+        """
         self._client: Final = RegistryClient(settings)
         self._resolver: Final = Resolver(self._client)
 

@@ -43,7 +43,7 @@ class Query:
     header: tuple[str, str] | None = None  # a name and its exact text
 
     def selects(self, record: ShownRecord) -> bool:
-        """True if the record has the text, and its value fits all conditions."""
+        """Returns True if the record has the text, and its value fits all conditions."""
         if self.text and self.text.lower() not in record.searched:
             return False
         if self.header is not None and dict(record.headers).get(self.header[0]) != self.header[1]:
@@ -74,7 +74,7 @@ async def search(
         ends = await consumer.end_offsets(partitions)
         has_skipped = await _seek(consumer, query, partitions, ends)
         scanned.leaves_out_older = has_skipped and query.start == "newest"
-        found = 0
+        match_count = 0
         newest: list[tuple[int, int, int, ShownRecord]] = []  # a heap, the oldest first
         async with aclosing(_scan(consumer, query.topic, ends, scanned, contents)) as records:
             async for record in records:
@@ -87,10 +87,10 @@ async def search(
                         scanned.leaves_out_older = True
                     continue
                 yield record
-                found += 1
-                if found >= query.limit:
+                match_count += 1
+                if match_count >= query.limit:
                     return
-        for *_, record in sorted(newest, key=lambda each: each[:3]):
+        for *_, record in sorted(newest, key=lambda entry: entry[:3]):
             yield record
 
 
@@ -103,10 +103,12 @@ async def _scan(
     def may_go_on() -> bool:
         return scanned.size_bytes < BYTES_MAX and time.monotonic() < until_s
 
-    left = {each for each, end in ends.items() if await consumer.position(each) < end}
+    left = {partition for partition, end in ends.items() if await consumer.position(partition) < end}
     while left and may_go_on():
         polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=_RECORDS_A_POLL)
-        for some in _pieces([each for name, records in polled.items() for each in records if each.offset < ends[name]]):
+        for some in _pieces(
+            [record for name, records in polled.items() for record in records if record.offset < ends[name]]
+        ):
             if not may_go_on():
                 return
             shown = await contents.show(topic, some)
@@ -126,9 +128,11 @@ def _pieces(records: list[ConsumerRecord]) -> Iterator[list[ConsumerRecord]]:
 
 
 def _size_bytes(record: ConsumerRecord, shown: ShownRecord) -> int:
-    """The size of a record as it was read, plus its size after decoding."""
+    """Returns the size of a record as it was read, plus its size after decoding."""
     read = sum(len(data or b"") for data in (record.key, record.value, *(data for _, data in record.headers)))
-    return read + sum(len(each.text) for each in (shown.key, shown.value) if each is not None and each.schema)
+    return read + sum(
+        len(content.text) for content in (shown.key, shown.value) if content is not None and content.schema
+    )
 
 
 async def tail(settings: Mapping[str, Any], query: Query, contents: Contents) -> AsyncIterator[ShownRecord]:
@@ -138,7 +142,7 @@ async def tail(settings: Mapping[str, Any], query: Query, contents: Contents) ->
         await _seek(consumer, Query(query.topic, start="end"), partitions, await consumer.end_offsets(partitions))
         while True:
             polled = await consumer.poll(timeout_ms=_POLL_MS, max_records=_RECORDS_A_POLL)
-            for some in _pieces([each for records in polled.values() for each in records]):
+            for some in _pieces([record for records in polled.values() for record in records]):
                 for record in await contents.show(query.topic, some):
                     if query.selects(record):
                         yield record
@@ -170,8 +174,8 @@ async def _seek(
         elif query.start == "offset":
             offset = query.at
         elif query.start == "time":
-            found = by_time.get(partition)
-            offset = end if found is None else found.offset
+            timed_offset = by_time.get(partition)
+            offset = end if timed_offset is None else timed_offset.offset
         elif query.start == "newest":  # a text may be anywhere, so then more is read
             few = _NEWEST_WITH_HEADER_MAX if query.header else query.limit
             offset = end - (NEWEST_MAX if query.text or query.fields else few)
@@ -183,7 +187,10 @@ async def _seek(
 
 
 def as_dict(record: ShownRecord) -> dict[str, Any]:
-    """For JSON. A key or value that is JSON itself becomes a part of it. A repeated header has a list of values."""
+    """Returns the record as a dict that can be written as JSON.
+
+    A key or value that is JSON itself becomes a part of it. A repeated header has a list of values.
+    """
     headers: dict[str, list[str]] = {}
     for name, text in record.headers:
         headers.setdefault(name, []).append(text)

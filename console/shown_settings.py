@@ -32,14 +32,14 @@ class TopicSettings(NamedTuple):
 
 def topic_settings(entries: Sequence[ConfigEntry]) -> TopicSettings:
     parts, common = TopicSettings([], [], [], []), _COMMON_IF_TIERED if may_be_tiered(entries) else _COMMON
-    for entry in sorted(entries, key=lambda each: (each.source != "TOPIC", each.name)):
+    for entry in sorted(entries, key=lambda entry: (entry.source != "TOPIC", entry.name)):
         if entry.source != "DEFAULT":
             parts.changed.append(entry)
         elif _has_no_effect(entry):
             parts.without_effect.append(entry)
         else:
             (parts.common if entry.name in common else parts.others).append(entry)
-    parts.common.sort(key=lambda each: common.index(each.name))
+    parts.common.sort(key=lambda entry: common.index(entry.name))
     return parts
 
 
@@ -62,13 +62,13 @@ def description_parts(entry: ConfigEntry) -> list[str]:
 
 
 def size_hint(entry: ConfigEntry) -> str:
-    """Such as "about 1.05 MB", for a size that no unit says exactly. Otherwise empty."""
+    """Returns a hint such as "about 1.05 MB" for a size that no unit says exactly. Otherwise empty."""
     is_odd_size = entry.name.endswith(".bytes") and input_text(entry).isdecimal() and int(entry.value) > 1000
     return f"about {size_text(int(entry.value))}" if is_odd_size else ""
 
 
 def entered_value(name: str, form: Mapping[str, object]) -> str | None:
-    """The value of the form "Set" as nodes take it; None for "Reset".
+    """Returns the value of the form "Set" as nodes take it; None for "Reset".
 
     :raises ValueError: its unit does not fit
     """

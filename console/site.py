@@ -68,18 +68,18 @@ _pages.filters["path"] = lambda text: quote(str(text), safe="")  # one segment o
 
 
 def visit_of(request: Request) -> Visit:
-    """The visit that the request belongs to. `app.py` lets no other request through."""
+    """Returns the visit that the request belongs to. `app.py` lets no other request through."""
     visit: Visit = request.state.visit
     return visit
 
 
 def root_of(request: Request) -> str:
-    """What every address of the request's visit begins with; empty outside of a visit."""
+    """Returns what every address of the request's visit begins with; empty outside of a visit."""
     return str(request.scope.get("root_path", ""))
 
 
 def render(request: Request, template: str, status: int = 200, **values: Any) -> Response:
-    """A page of the site."""
+    """Renders a page of the site."""
     visit = getattr(request.state, "visit", None)
     text = _pages.get_template(template).render(
         sections=SECTIONS,
@@ -93,7 +93,7 @@ def render(request: Request, template: str, status: int = 200, **values: Any) ->
 
 
 def fragment(request: Request, template: str, **values: Any) -> str:
-    """A piece of HTML that a script adds to a page."""
+    """Returns a piece of HTML that a script adds to a page."""
     return _pages.get_template(template).render(root=root_of(request), **values)
 
 
@@ -106,7 +106,7 @@ REFUSALS: Final = (ClusterAuthorizationFailedError, GroupAuthorizationFailedErro
 
 
 async def if_allowed(response: Awaitable[Item]) -> Item | None:
-    """A part of a page that some visitors may not see: then it is None, and the rest of the page is shown."""
+    """Awaits a part of a page. Returns None if the visitor may not see it, so that the rest of the page is shown."""
     try:
         return await response
     except REFUSALS:
@@ -154,7 +154,7 @@ class Rows(Generic[Item]):
 
 
 def rows_of(request: Request, items: Sequence[Item], parameter: str = "page") -> Rows[Item]:
-    """The part of a list that `?page=2` or the like asks for. A number past the end gives the last part.
+    """Returns the part of a list that `?page=2` or the like asks for. A number past the end gives the last part.
 
     A second list on the same page needs another `parameter`.
     """
@@ -173,7 +173,7 @@ Change = Callable[[Request, FormData], Awaitable[str]]
 
 
 def admit_reader(request: Request) -> None:
-    """Call this before a request reads records.
+    """Counts a request against the limit on readers. Call this before a request reads records.
 
     :raises HTTPException: the user has too many such requests under way
     """
@@ -212,7 +212,10 @@ def change(do: Change) -> Callable[[Request], Awaitable[Response]]:
 
 
 def check_form(visit: Visit, form: FormData) -> None:
-    """:raises HTTPException: the form is not from a page of this visit"""
+    """Checks the token of a form.
+
+    :raises HTTPException: the form is not from a page of this visit
+    """
     if form.get("token") != visit.form_token:
         raise HTTPException(403, "This form is too old. Go back, load the page again, and repeat your change.")
 
@@ -225,7 +228,7 @@ def within(visit: Visit, address: str) -> str:
 
 
 def text_of(form: FormData, name: str) -> str:
-    """A field of a form.
+    """Returns a field of a form.
 
     :raises ValueError: it is empty
     """
@@ -236,7 +239,7 @@ def text_of(form: FormData, name: str) -> str:
 
 
 def time_ms_of(text: str) -> int:
-    """Milliseconds since 1970 of a time in UTC.
+    """Returns milliseconds since 1970 of a time in UTC.
 
     :raises ValueError: it is none
     """
@@ -247,7 +250,7 @@ def time_ms_of(text: str) -> int:
 
 
 def number_of(form: FormData, name: str) -> int:
-    """A whole number in a form.
+    """Returns a whole number in a form.
 
     :raises ValueError: it is none
     """

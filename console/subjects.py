@@ -61,22 +61,26 @@ def subject_names(client: RegistryClient, deleted: bool = False) -> list[str]:
 
 
 def subjects_of_topic(client: RegistryClient, topic: str) -> list[str]:
-    """`orders-key`, `orders-value` and `orders-shop.Order` in any context, but not `orders-eu-value`."""
+    """Returns the subjects of a topic.
+
+    For `orders`, these are `orders-key`, `orders-value` and `orders-shop.Order` in any context, but not
+    `orders-eu-value`.
+    """
     names = subject_names(client)
     return [name for name in names if name.removeprefix(context_of(name)).rpartition("-")[0] == topic]
 
 
 def latest_versions(client: RegistryClient, names: Iterable[str]) -> dict[str, Latest | None]:
-    """None for a subject whose versions are all deleted."""
-    found: dict[str, Latest | None] = {}
+    """Returns the latest version of each subject, or None for a subject whose versions are all deleted."""
+    versions: dict[str, Latest | None] = {}
     until_s = time.monotonic() + DETAILS_S_MAX
     for name in names:
         if time.monotonic() > until_s:
             break
         latest = client.find(path_of("subjects", name, "versions", "latest"))
         latest = latest if latest and is_in_context_of(name, latest) else None
-        found[name] = latest and Latest(str(latest.get("schemaType") or "AVRO"), latest["version"], latest["id"])
-    return found
+        versions[name] = latest and Latest(str(latest.get("schemaType") or "AVRO"), latest["version"], latest["id"])
+    return versions
 
 
 def describe_subject(client: RegistryClient, name: str, version: int | None) -> Subject:
@@ -105,12 +109,12 @@ def rules_of(client: RegistryClient, name: str) -> Rules:
 
 
 def places_of(client: RegistryClient, schema_id: SchemaId, subject: str | None) -> list[Place]:
-    """Where a schema is registered; first in `subject`, which also says in which context the id is."""
+    """Returns where a schema is registered; first in `subject`, which also says in which context the id is."""
     if isinstance(schema_id, str):
         first = client.get(path_of("schemas", "guids", schema_id, "ids"))[0]
         return places_of(client, int(first["id"]), f":{first['context']}:{subject or ''}".removeprefix(":.:"))
-    found = client.get(path_of("schemas", "ids", schema_id, "versions"), subject=subject, deleted=True)
-    places = [Place(str(each["subject"]), *_numbers([each["version"]])) for each in found]
+    versions = client.get(path_of("schemas", "ids", schema_id, "versions"), subject=subject, deleted=True)
+    places = [Place(str(place["subject"]), *_numbers([place["version"]])) for place in versions]
     return sorted(places, key=lambda place: (place.subject != subject, place.subject, -place.version))
 
 
@@ -139,5 +143,8 @@ def _setting(client: RegistryClient, path: str, **query: object) -> dict[str, An
 
 
 def _numbers(values: Iterable[Any]) -> list[int]:
-    """:raises TypeError: one is not an integer"""
+    """Returns the values as sorted integers.
+
+    :raises TypeError: one is not an integer
+    """
     return sorted(map(int.__index__, values))

@@ -34,13 +34,16 @@ class Offsets:
         return self.of.get(TopicPartition(topic, partition), {}).get(time)
 
     def records(self, topic: TopicInfo) -> int | None:
-        """The offsets between start and end. They include markers, and records that compaction has removed."""
+        """Returns the number of offsets between start and end.
+
+        They include markers, and records that compaction has removed.
+        """
         starts, ends = self._sum(topic, EARLIEST), self._sum(topic, LATEST)
         return None if starts is None or ends is None else max(0, ends - starts)
 
     def _sum(self, topic: TopicInfo, time: int) -> int | None:
-        found = [self.at(topic.name, each.partition, time) for each in topic.partitions]
-        return None if None in found else sum(each or 0 for each in found)
+        offsets = [self.at(topic.name, partition.partition, time) for partition in topic.partitions]
+        return None if None in offsets else sum(offset or 0 for offset in offsets)
 
 
 @dataclass(slots=True)
@@ -59,7 +62,7 @@ class Readers:
 
 
 async def offsets_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> Offsets:
-    led = [name_of(each) for topic in topics for each in topic.partitions if each.leader is not None]
+    led = [name_of(partition) for topic in topics for partition in topic.partitions if partition.leader is not None]
     with suppress(KafkaError):  # a topic has just been deleted, or the visitor has lost a right
         return Offsets(await offsets_by_time_within(admin, led, [EARLIEST, LATEST], OFFSETS_MS_MAX))
     return Offsets({})
@@ -67,30 +70,38 @@ async def offsets_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> Offsets:
 
 async def tiers_of(admin: AsyncAdmin, topic: TopicInfo) -> dict[int, PartitionTiers]:
     """Returns the tiers by partition. It is empty if the topic is not tiered."""
-    led = [name_of(each) for each in topic.partitions if each.leader is not None]
+    led = [name_of(partition) for partition in topic.partitions if partition.leader is not None]
     with suppress(KafkaError):
-        return {name.partition: it for name, it in (await admin.describe_tiers(led, within_ms=OFFSETS_MS_MAX)).items()}
+        return {
+            name.partition: tiers for name, tiers in (await admin.describe_tiers(led, within_ms=OFFSETS_MS_MAX)).items()
+        }
     return {}
 
 
 async def sizes_of(admin: AsyncAdmin, topics: Sequence[TopicInfo]) -> dict[str, int]:
-    """The bytes of one copy of each topic: of each partition, the largest replica. Unknown ones are left out."""
+    """Returns the bytes of one copy of each topic: of each partition, the largest replica.
+
+    Unknown ones are left out.
+    """
     largest: dict[TopicPartition, int] = {}
     with suppress(KafkaError, TimeoutError):  # it takes the right to describe the cluster
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
             by_broker = await admin.describe_log_dirs()
-        for log_dir in (each for log_dirs in by_broker.values() for each in log_dirs):
+        for log_dir in (log_dir for log_dirs in by_broker.values() for log_dir in log_dirs):
             for partition, size in log_dir.log_sizes.items():
                 largest[partition] = max(size, largest.get(partition, 0))
     sizes: Counter[str] = Counter()
     for partition, size in largest.items():
         sizes[partition.topic] += size
-    known = (topic for topic in topics if all(name_of(each) in largest for each in topic.partitions))
+    known = (topic for topic in topics if all(name_of(partition) in largest for partition in topic.partitions))
     return {topic.name: sizes[topic.name] for topic in known}
 
 
 async def readers_of(admin: AsyncAdmin) -> Readers:
-    """No request names the groups of a topic, so every group is asked for its offsets."""
+    """Finds the groups that read topics.
+
+    No request names the groups of a topic, so every group is asked for its offsets.
+    """
     readers = Readers()
     with suppress(KafkaError, TimeoutError):
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):

@@ -16,7 +16,7 @@ class Verifier:
     """Runs one verification at a time, and keeps the last one."""
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
-        """`settings` are those of the client."""
+        """Prepares the verifier, with the client's `settings`."""
         self._settings: Final = settings
         self._task: asyncio.Task[None] | None = None
         self.topic: str | None = None
@@ -29,7 +29,10 @@ class Verifier:
         return self._task is not None and not self._task.done()
 
     def start(self, topic: str) -> None:
-        """:raises ValueError: one is running"""
+        """Starts a verification of a topic's replicas.
+
+        :raises ValueError: one is running
+        """
         if self.is_running:
             raise ValueError(f"the replicas of {self.topic} are being compared; wait until that is done")
         self.topic, self.progress, self.result, self.error = topic, Progress(0.0, 0, 0), None, ""

@@ -64,7 +64,7 @@ class Workspace:
     """The state that all visitors with the same rights share: the cluster connection, its history, and the load."""
 
     def __init__(self, settings: Mapping[str, Any], nodes: LocalNodes | None, contents: Contents) -> None:
-        """`settings` are those of the client."""
+        """Creates the workspace, with the client's `settings`."""
         self.contents: Final = contents
         self.settings: Final = {"client_id": "klamm-console", "request_timeout_ms": REQUEST_MS_MAX, **settings}
         self.nodes: Final = nodes
@@ -160,7 +160,7 @@ class Visitors:
         with_login: bool,
         contents: Contents | None = None,
     ) -> None:
-        """`settings` are those of the client. With a login, they lack user and password."""
+        """Starts without any visit. `settings` are those of the client. With a login, they lack user and password."""
         self._contents = contents or Contents()
         self.with_login: Final = with_login
         self.token: Final = secrets.token_urlsafe(24)
@@ -176,7 +176,7 @@ class Visitors:
             self._own.begin(is_visited=False)
 
     async def find(self, cookie: str) -> Visit | None:
-        """The visit that a cookie names, unless it has ended."""
+        """Returns the visit that a cookie names, unless it has ended."""
         visit = self._visits.get(cookie)
         if visit is not None and visit.idle_s > VISIT_S_MAX:
             await self.leave(cookie)
@@ -230,8 +230,10 @@ class Visitors:
             if old.idle_s > VISIT_S_MAX:
                 await self.leave(old.cookie)
         while len(self._visits) >= VISITS_MAX:
-            counts = Counter(each.user for each in (*self._visits.values(), visit))
-            await self.leave(max((counts[each.user], each.idle_s, each.cookie) for each in self._visits.values())[2])
+            counts = Counter(other.user for other in (*self._visits.values(), visit))
+            await self.leave(
+                max((counts[other.user], other.idle_s, other.cookie) for other in self._visits.values())[2]
+            )
         self._visits[visit.cookie] = visit
         visit.workspace.begin()
         return visit

@@ -40,7 +40,11 @@ def main() -> int:
 
 
 def exit_code_of(error: Exception) -> int | None:
-    """A data folder that cannot be trusted stays so. A host name may be known, and a port free, by the next start."""
+    """Returns the exit code for an expected error.
+
+    A restart does not help a data folder that cannot be trusted. A host name may be known, and a port free, by the next
+    start.
+    """
     if isinstance(error, DataFolderError):
         return NEEDS_A_HUMAN
     return FAILED if isinstance(error, OSError) else None

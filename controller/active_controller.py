@@ -113,7 +113,7 @@ class ActiveController:
         damaged_replicas: Callable[[], Container[tuple[str, int, int]]] = frozenset,
         best_logs: Callable[[ElectLeadersCommand], ElectByLogsCommand] = lambda _: ElectByLogsCommand(),
     ) -> None:
-        """`file_settings` are the settings of the whole cluster in this controller's file.
+        """Creates the controller. `file_settings` are the settings of the whole cluster in this controller's file.
 
         `first_users` can log in from the start, if this is the first active controller of a new cluster.
         """
@@ -158,7 +158,7 @@ class ActiveController:
         return self._node_id if self.is_active else self._raft.leader_id
 
     def role_changed(self, role: RaftRole, term: int) -> None:
-        """The Raft node's role or term changed; LEADER comes once the state machine is current."""
+        """Handles a change of the Raft node's role or term. LEADER is reported once the state machine is current."""
         self._resign()
         if role is RaftRole.LEADER and not self.history.is_behind:
             self._becoming = asyncio.create_task(self._become_active(term), name="become-controller")
@@ -249,8 +249,11 @@ class ActiveController:
         return response
 
     def _audit(self, entry: bytes, records: Sequence[MetadataRecord], before: MetadataImage) -> None:
-        """Every controller logs each change, so that none is missed when the active one fails. What it applies again
-        after a start is in its log already."""
+        """Writes the changes of a command to the audit log.
+
+        Every controller logs each change, so that none is missed when the active one fails. What it applies again after
+        a start is in its log already.
+        """
         command = Command.FromString(entry)
         if command.time_ms >= self._started_ms or self.is_active:
             log_changes(command, records, before)
@@ -398,7 +401,7 @@ def _voter_change(command: Command) -> VoterChange:
 
 
 def _owned_id(command: Command) -> bytes:
-    """A request id that nobody else can have, and that belongs to this command alone.
+    """Returns a request id that nobody else can have, and that belongs to this command alone.
 
     The answer to a repeated id is the remembered one. Clients choose their ids, so one of them could otherwise learn
     the answer to somebody else's command, or prevent it.

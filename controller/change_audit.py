@@ -33,7 +33,7 @@ _NUMBERED: Final[dict[str, type[IntEnum]]] = {
 
 
 def log_changes(command: Command, records: Sequence[MetadataRecord], before: MetadataImage) -> None:
-    """One line for each record, but only one for all partitions of a topic. `before` is the image without them."""
+    """Logs one line for each record, but only one for all partitions of a topic. `before` is the image without them."""
     created = {record.topic.topic_id: record.topic.name for record in records if record.HasField("topic")}
 
     def name_of(topic_id: bytes) -> str:
@@ -61,7 +61,10 @@ def log_changes(command: Command, records: Sequence[MetadataRecord], before: Met
 
 
 def _fields(message: Any, name_of: Callable[[bytes], str], suffix: str = "") -> Iterator[tuple[str, object]]:
-    """The result includes the fields of nested messages. The elements of a list get their place as a suffix."""
+    """Yields the fields of a message, including those of nested messages.
+
+    The elements of a list get their place as a suffix.
+    """
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
         name = f"{'acl_' if field.name in ('principal', 'host') and _is_acl(message) else ''}{field.name}{suffix}"
@@ -86,10 +89,10 @@ def _is_acl(message: Any) -> bool:
 
 
 def _plain(message: Any, field: Any, value: Any) -> object:
-    """A number that stands for a name becomes that name."""
+    """Returns the name that a number stands for, or any other value as it is."""
     if not isinstance(value, int):
         return value
     if field.enum_type is not None and value in field.enum_type.values_by_number:
         return field.enum_type.values_by_number[value].name
     known = _NUMBERED.get(field.name, ()) if _is_acl(message) else ()
-    return next((each.name for each in known if each == value), value)
+    return next((member.name for member in known if member == value), value)

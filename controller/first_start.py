@@ -97,7 +97,7 @@ async def wait_until_all_have_answered(config: ControllerConfig) -> bool:
 
 
 def missing_answers(node_id: NodeId, responses: Responses, quorum_id: str) -> list[NodeId]:
-    """The other voters that may have heard from this controller, although they do not say so.
+    """Returns the other voters that may have heard from this controller, although they do not say so.
 
     An answer counts if its controller has data, or if it is empty and waits, too. One that runs without data has not
     been able to call itself new, so it may have forgotten this one.
@@ -169,7 +169,7 @@ def why_not_new(node_id: NodeId, responses: Responses, quorum_id: str) -> str | 
 
 
 def _why_never_new(node_id: NodeId, responses: Responses, quorum_id: str) -> str | None:
-    """The reasons that no further answer can take away."""
+    """Returns the reasons that no further answer can take away."""
     known = _known(node_id, responses)
     for other, response in responses.items():
         if response is not None and known[other] and response.quorum_id not in ("", quorum_id):
@@ -215,7 +215,7 @@ def _participants(response: DescribeQuorumResponse, responses: Responses, node_i
 
 
 async def ask(address: Address, network: NodeNetwork) -> DescribeQuorumResponse | None:
-    """The answer of the controller there; None if there is none."""
+    """Returns the answer of the controller there; None if there is none."""
     timeout_s = network.setup_timeout_ms / 1000 + RESPONSE_SECONDS
     async with raft_channel(address_of(address.host, address.port), network) as channel:
         try:

@@ -54,12 +54,12 @@ def parse_users(parser: ArgumentParser, options: Sequence[str]) -> tuple[ScramCr
 
 
 def _parse_user(option: str) -> ScramCredential:
-    """As in Kafka's tool, but without the password, which others could read in the list of processes."""
-    found = _OPTION.fullmatch(option)
+    """Reads a user as Kafka's tool does, but without the password, which others could read in the list of processes."""
+    match = _OPTION.fullmatch(option)
     mechanisms = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
-    if found is None or found[1] not in mechanisms:
+    if match is None or match[1] not in mechanisms:
         raise ValueError(f"a user must have the form {_FORM}, with one of {', '.join(mechanisms)}")
-    values = dict(_pair(pair) for pair in found[2].split(","))
+    values = dict(_pair(pair) for pair in match[2].split(","))
     if {"password", "saltedpassword"} & set(values):
         raise ValueError(
             "everybody on this machine can read a command line, so a password must not be there; use password-file=FILE"
@@ -71,7 +71,7 @@ def _parse_user(option: str) -> ScramCredential:
         raise ValueError(f"iterations={iterations} must be a number")
     credential = ScramCredential.of_password(
         name,
-        mechanisms[found[1]],
+        mechanisms[match[1]],
         _password(name, file),
         new_salt(),
         min(int(iterations or ITERATIONS_MIN), 2 * 10**6),  # what is too much is refused below
@@ -104,7 +104,10 @@ def _first_line(stream: TextIO, where: str) -> str:
 
 
 def encode_users(users: Iterable[ScramCredential]) -> bytes:
-    """The content of the file; empty without users. It has keys that are derived from passwords, and no password."""
+    """Returns the content of the file; empty without users.
+
+    It has keys that are derived from passwords, and no password.
+    """
     command = AlterScramCredentialsCommand(upsertions=[user.to_message() for user in users])
     text = base64.b64encode(command.SerializeToString(deterministic=True)).decode()
     return encode_properties({"users": text}) if text else b""

@@ -97,7 +97,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _ask_others(config: Path | None, quorum_id: str) -> None:
-    """:raises DataFolderError: this controller may have taken part in the quorum before."""
+    """Asks the other voters whether they know this controller.
+
+    :raises DataFolderError: this controller may have taken part in the quorum before.
+    """
     properties = {} if config is None else _properties(config)
     if NODE_ID.name in properties and (VOTERS.name in properties or BOOTSTRAP.name in properties):
         values = _values(properties, NODE_ID, VOTERS, *keys_of(NodeNetworkConfig))
@@ -114,7 +117,7 @@ def _ask_others(config: Path | None, quorum_id: str) -> None:
 
 
 def _folder_and_quorum(given: argparse.Namespace) -> tuple[Path, str]:
-    """From the configuration file, where one is given; what is given besides comes first."""
+    """Returns the data folder and the quorum's id from the options, or else from the configuration file."""
     folder: Path | None = given.data_folder
     quorum_id: str | None = given.quorum_id
     if folder is None or quorum_id is None:
@@ -124,7 +127,7 @@ def _folder_and_quorum(given: argparse.Namespace) -> tuple[Path, str]:
 
 
 def _properties(config: Path) -> Mapping[str, str]:
-    """The settings as the node understands them, also in a file of Apache Kafka.
+    """Returns the settings as the node understands them, also in a file of Apache Kafka.
 
     Only process.roles tells which node that is, and so which folder it uses if the file names none for the metadata.
     """

@@ -27,7 +27,7 @@ def nodes_to_avoid(image: MetadataImage, node_id: NodeId) -> frozenset[NodeId]:
     broker = image.brokers.get(BrokerId(node_id))
     if broker is None or not broker.in_maintenance or image.controller_id != node_id:
         return frozenset()
-    return frozenset(NodeId(each.broker_id) for each in image.brokers.values() if each.in_maintenance)
+    return frozenset(NodeId(broker.broker_id) for broker in image.brokers.values() if broker.in_maintenance)
 
 
 async def leave_during_maintenance(node_id: NodeId, raft: RaftNode, machine: MetadataStateMachine) -> None:

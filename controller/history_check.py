@@ -50,7 +50,10 @@ class HistoryCheck:
         commit_barrier: Callable[[], Awaitable[bool]],
         on_behind: Callable[[], None],
     ) -> None:
-        """`commit_barrier` returns True if this controller leads, and has applied all that was committed before."""
+        """Creates the check.
+
+        `commit_barrier` returns True if this controller leads, and has applied all that was committed before.
+        """
         self._state = state
         self._problems = problems
         self._commit_barrier = commit_barrier
@@ -59,7 +62,9 @@ class HistoryCheck:
         self.is_behind = False
 
     def has_seen(self, broker_id: int, position: MetadataPosition) -> bool:
-        """True if this controller has all metadata that the broker has seen, or if the broker is of another cluster."""
+        """Returns True if this controller has all metadata that the broker has seen, or if the broker is of another
+        cluster.
+        """
         state = self._state()
         end_offset = state.image.end_offset
         if position.cluster_id != state.image.cluster_id or state.history.contains(position, end_offset):

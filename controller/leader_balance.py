@@ -46,7 +46,7 @@ def imbalanced(
     Brokers in `full` get no leadership back, because their disks are full or other brokers cannot reach them.
     Nor do those in maintenance, or `damaged` replicas, which would only hand it over again (rule 39).
     """
-    found = (
+    partitions = (
         TopicPartition(topic.name, partition.partition)
         for topic, partition in image.partitions()
         if partition.leader != partition.preferred_leader
@@ -56,7 +56,7 @@ def imbalanced(
         and partition.preferred_leader not in full
         and (topic.name, partition.partition, partition.preferred_leader) not in damaged
     )
-    return list(islice(found, limit))
+    return list(islice(partitions, limit))
 
 
 async def balance_once(

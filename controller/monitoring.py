@@ -100,7 +100,10 @@ class ControllerMetrics:
         yield counter(f"{_CHANNEL}incoming_byte_total", "Bytes from other controllers.", received.size_bytes)
 
     def _caught_up(self) -> Family:
-        """A voter that has not caught up since this controller became active has no sample."""
+        """Returns the metric for the time since each voter last caught up.
+
+        A voter that has not caught up since this controller became active has no sample.
+        """
         raft = self._raft
         times_ms = {node_id: ms for node_id in raft.voters if (ms := raft.times_of(node_id)[1]) is not None}
         now_ms = max(times_ms.values(), default=0)  # that of the leader

@@ -59,11 +59,11 @@ class MutationQuota:
         if not image.quotas or not command.principal:
             return FREE
         user = command.principal.partition(":")[2]
-        found = quota_of_client(image.quotas, user, command.client_id, CONTROLLER_MUTATION_RATE)
-        counts = tuple(_partitions(command, image, partitions_default)) if found is not None else ()
-        if found is None or not any(counts):
+        quota = quota_of_client(image.quotas, user, command.client_id, CONTROLLER_MUTATION_RATE)
+        counts = tuple(_partitions(command, image, partitions_default)) if quota is not None else ()
+        if quota is None or not any(counts):
             return FREE
-        sharers, rate = found
+        sharers, rate = quota
         bucket = self._bucket(sharers, rate, now_ms)
         pause_ms = bucket.pause_ms(rate, now_ms)
         if pause_ms and command.refuses_excess:
@@ -81,7 +81,7 @@ class MutationQuota:
 
 
 def _partitions(command: Command, image: MetadataImage, default: int) -> Iterator[int]:
-    """How many partitions each topic in the command gets or loses. One that is only checked changes nothing."""
+    """Yields how many partitions each topic in the command gets or loses. One that is only checked changes nothing."""
     kind = command.WhichOneof("command")
     if kind == "create_topics" and not command.create_topics.validate_only:
         for created in command.create_topics.topics:

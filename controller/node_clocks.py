@@ -100,7 +100,7 @@ class NodeClocks:
         self._report({})
 
     def _bases(self, now_ms: int) -> dict[Node, int]:
-        """The clocks that are known: the brokers' first, and this controller's last."""
+        """Returns the clocks that are known: the brokers' first, and this controller's last."""
         since_ms, workers = now_ms - READING_MS_MAX, self._image().workers
         self._peers = {node: peer for node, peer in self._peers.items() if peer.heard_ms >= since_ms}
         bases = {
@@ -138,7 +138,7 @@ class NodeClocks:
         return messages
 
     def _offsets(self, bases: dict[Node, int], right_ms: int) -> dict[Node, int]:
-        """The clocks that are too far from the base `right_ms`."""
+        """Returns the clocks that are too far from the base `right_ms`."""
         return {node: base - right_ms for node, base in bases.items() if abs(base - right_ms) > self._skew_max_ms}
 
     @staticmethod

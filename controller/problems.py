@@ -32,7 +32,7 @@ def forget_removed(own: Problems, image: MetadataImage) -> None:
 
 
 def damaged_replicas(brokers: Mapping[BrokerId, ProblemReport]) -> set[tuple[str, int, int]]:
-    """Topic, partition and broker of the replicas that wait for a repair."""
+    """Returns the topic, partition and broker of each replica that waits for a repair."""
     return {
         (problem.topic, problem.partition, broker_id)
         for broker_id, sent in brokers.items()
@@ -42,7 +42,10 @@ def damaged_replicas(brokers: Mapping[BrokerId, ProblemReport]) -> set[tuple[str
 
 
 def cluster_report(own: Problems, brokers: Mapping[BrokerId, ProblemReport], image: MetadataImage) -> ProblemReport:
-    """The problems of the whole cluster (rule 44). `brokers` has the last report of each broker with a session."""
+    """Returns the problems of the whole cluster (rule 44).
+
+    `brokers` has the last report of each broker with a session.
+    """
     forget_removed(own, image)
     report = ProblemReport()
     report.CopyFrom(own.summary())

@@ -84,7 +84,9 @@ class ControllerServer:
         file_system: DurableFiles | None = None,
         with_broker: bool = False,
     ) -> None:
-        """`on_failure` is called when the controller's state can no longer be trusted; then the process must end.
+        """Creates the server.
+
+        `on_failure` is called when the controller's state can no longer be trusted; then the process must end.
 
         `new_quorum` formats the data folder if it is empty, unless this controller has lost its data (first_start.py).
         `first_users` can then log in to the new cluster.
@@ -201,8 +203,9 @@ class ControllerServer:
         return self._metrics.families()
 
     def not_ready(self) -> str | None:
-        """What is missing before this controller takes part in a quorum with a leader, or None. An observer takes part
-        by following: the broker in its process can serve, and it can be added.
+        """Returns what is missing before this controller takes part in a quorum with a leader, or None.
+
+        An observer takes part by following: the broker in its process can serve, and it can be added.
         """
         if not self._raft.is_voter and not self._raft.is_observer:
             return "the controller has no vote yet: it starts, or its data folder is not formatted"
@@ -321,17 +324,19 @@ class ControllerServer:
         self._address = Address(wanted.host, port)
 
     def _own_address(self) -> tuple[str, int]:
-        """Where others reach this controller. A single voter may have port 0, and then has the port that the kernel
-        chose."""
+        """Returns where others reach this controller.
+
+        A single voter may have port 0, and then has the port that the kernel chose.
+        """
         return self._own.host, self._own.port or self._address.port
 
     def _changed_controllers(self) -> Sequence[QuorumNode]:
-        """All voters, once they can be others than those in the configuration of the brokers."""
+        """Returns all voters, once they can be others than those in the configuration of the brokers."""
         if not self._raft.are_voters_in_log:
             return ()
         return [
-            QuorumNode(controller_id=each.node_id, host=each.host, port=each.port)
-            for each in self._raft.voters.values()
+            QuorumNode(controller_id=voter.node_id, host=voter.host, port=voter.port)
+            for voter in self._raft.voters.values()
         ]
 
 
@@ -344,7 +349,7 @@ def _raft_config(config: ControllerConfig) -> RaftConfig:
 def _way_to_quorum(
     config: ControllerConfig, file_system: DurableFiles | None
 ) -> tuple[Mapping[NodeId, Address], Address, tuple[Address, ...]]:
-    """The voters in the configuration, this controller's own address, and where to ask for a running quorum.
+    """Returns the voters in the configuration, this controller's own address, and where to ask for a running quorum.
 
     Kafka's files have one address both for a controller that is alone and for one that joins another. The folder tells
     which of them this is.

@@ -93,7 +93,10 @@ class SessionDriver:
         controllers: Callable[[], Sequence[QuorumNode]] = tuple,
         clocks: NodeClocks | None = None,
     ) -> None:
-        """`controllers` are those that brokers should know, if they can be others than in the configuration."""
+        """Creates the driver.
+
+        `controllers` are those that brokers should know, if they can be others than in the configuration.
+        """
         self._is_port_closed = is_port_closed
         self._controllers = controllers
         self._clocks = clocks
@@ -114,14 +117,14 @@ class SessionDriver:
         self._timer: asyncio.TimerHandle | None = None
 
     def became_active(self, proposer: ActiveController) -> None:
-        """This controller became active: the sessions begin, with a full timeout for every broker."""
+        """Begins the sessions when this controller becomes active, with a full timeout for every broker."""
         self._proposer = proposer
         self._sessions.became_active(self._machine.image, self._clock.monotonic_ms())
         self._recovery.image_changed(self._machine.image)
         self._tick()
 
     def resigned(self) -> None:
-        """This controller is no longer active: all streams end, so that brokers look for the next active one."""
+        """Ends all streams when this controller is no longer active, so that brokers look for the next active one."""
         self._proposer = None
         self._sessions.resigned()
         self._recovery.resigned()
@@ -141,7 +144,7 @@ class SessionDriver:
         await end_tasks(*self._tasks)
 
     def image_changed(self) -> None:
-        """A command was applied. Tells brokers what has changed for them."""
+        """Updates the sessions and elections after a command was applied. Tells brokers what has changed for them."""
         if self._proposer is None:
             return
         self._sessions.image_changed(self._machine.image, self._clock.monotonic_ms())
@@ -149,20 +152,20 @@ class SessionDriver:
         self._act()
 
     def is_alive(self, broker_id: BrokerId) -> bool:
-        """True if the holder of this id is alive by its session."""
+        """Returns True if the holder of this id is alive by its session."""
         return self._sessions.is_alive(broker_id, self._clock.monotonic_ms())
 
     def disks(self) -> list[BrokerDisk]:
-        """The disks of the brokers, as they last reported. Empty while this controller is not active."""
+        """Returns the disks of the brokers, as they last reported. Empty while this controller is not active."""
         heartbeats = (stream.heartbeat for _, stream in sorted(self._current.items()))
         return [heartbeat.disk for heartbeat in heartbeats if heartbeat is not None and heartbeat.HasField("disk")]
 
     def problems(self) -> dict[BrokerId, ProblemReport]:
-        """The latest problem reports of the connected brokers. Empty while this controller is not active."""
+        """Returns the latest problem reports of the connected brokers. Empty while this controller is not active."""
         return {broker_id: stream.problems for broker_id, stream in self._current.items()}
 
     def open(self) -> SessionStream:
-        """A broker opened a stream."""
+        """Registers a stream that a broker has opened."""
         stream = SessionStream()
         self._streams[stream] = None
         return stream
@@ -186,12 +189,12 @@ class SessionDriver:
         return stamped
 
     def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
-        """A broker's heartbeats are late, but its process runs."""
+        """Notes that a broker's heartbeats are late, but its process runs."""
         if self._sessions.stall_reported(broker_id, broker_epoch, self._clock.monotonic_ms()):
             logger.warning("broker_stalled broker=%d broker_epoch=%d", broker_id, broker_epoch)
 
     def closed(self, stream: SessionStream) -> None:
-        """A stream ended. If it was the broker's current one, the broker has probably died."""
+        """Forgets a stream that has ended. If it was the broker's current one, the broker has probably died."""
         self._streams.pop(stream, None)
         heartbeat = stream.heartbeat
         if heartbeat is None or self._current.get(BrokerId(heartbeat.broker_id)) is not stream:

@@ -117,7 +117,7 @@ class BrokerSessions:
         return max(1, min(100, self._crash_grace_ms // 4 or 1, self._session_timeout_ms // 16))
 
     def became_active(self, image: MetadataImage, now_ms: int) -> None:
-        """This controller is active from now on; `image` holds its BecomeController."""
+        """Begins the sessions when this controller becomes active. `image` holds its BecomeController."""
         self._image = image
         self._last_tick_ms = now_ms
         self._sessions = {
@@ -127,12 +127,12 @@ class BrokerSessions:
         }
 
     def resigned(self) -> None:
-        """Another controller is, or will be, active."""
+        """Forgets all sessions, because another controller is or will be active."""
         self._image = None
         self._sessions = {}
 
     def image_changed(self, image: MetadataImage, now_ms: int) -> None:
-        """A command was applied. Ignored while not active."""
+        """Updates the sessions after a command was applied. Ignored while not active."""
         old = self._image
         if old is None:
             return
@@ -188,7 +188,7 @@ class BrokerSessions:
         )
 
     def stall_reported(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> bool:
-        """The broker is alive, but too busy for heartbeats. This keeps it in, but never brings it back.
+        """Notes that the broker is alive, but too busy for heartbeats. This keeps it in, but never brings it back.
 
         Returns True once for each stall that reaches half a session. Shorter ones are harmless: a broker that is still
         looking for the active controller reports, too.
@@ -206,25 +206,27 @@ class BrokerSessions:
         return before_ms < self._session_timeout_ms // 2 <= session.stalled_ms
 
     def stream_broken(self, broker_id: BrokerId, broker_epoch: BrokerEpoch, now_ms: int) -> None:
-        """The stream of this broker's latest heartbeat broke: its process has probably died."""
+        """Notes that the stream of this broker's latest heartbeat broke: its process has probably died."""
         session = self._sessions.get(broker_id)
         if session is not None and session.broker_epoch == broker_epoch and session.broken_since_ms is None:
             session.broken_since_ms = now_ms
 
     def port_closed(self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> None:
-        """Nobody listens at this broker's address. Ignored unless its stream is broken."""
+        """Notes that nobody listens at this broker's address. Ignored unless its stream is broken."""
         session = self._sessions.get(broker_id)
         if session is not None and session.broker_epoch == broker_epoch and session.broken_since_ms is not None:
             session.is_port_closed = True
 
     def proposal_failed(self, broker_id: BrokerId, now_ms: int) -> None:
-        """A proposal for this broker was rejected, or its outcome is unknown. It may be repeated soon."""
+        """Notes that a proposal for this broker was rejected, or its outcome is unknown. It may be repeated soon."""
         session = self._sessions.get(broker_id)
         if session is not None and session.propose_again_ms is not None:
             session.propose_again_ms = min(session.propose_again_ms, now_ms + FAILED_PROPOSAL_RETRY_MS)
 
     def is_alive(self, broker_id: BrokerId, now_ms: int) -> bool:
-        """True if the latest registration of this broker has a session: no other process can register under its id."""
+        """Returns True if the latest registration of this broker has a session: no other process can register under its
+        id.
+        """
         session = self._sessions.get(broker_id)
         if session is None or self._image is None:
             return False
@@ -319,12 +321,12 @@ class BrokerSessions:
 
 
 def _caught_up(broker: BrokerRegistration, session: _Session) -> bool:
-    """Rule 20: the broker has replayed the record of its own registration, whose offset is its epoch."""
+    """Returns True if the broker has replayed the record of its own registration, whose offset is its epoch (rule 20)."""
     return session.metadata_end_offset is not None and session.metadata_end_offset > broker.broker_epoch
 
 
 def _has_leaderships_to_hand_over(image: MetadataImage, broker_id: BrokerId) -> bool:
-    """True if it leads a partition with another active replica, which may still join the ISR."""
+    """Returns True if it leads a partition with another active replica, which may still join the ISR."""
     return any(
         partition.leader == broker_id
         and any(replica != broker_id and image.is_active(replica) for replica in partition.replicas)

@@ -70,12 +70,15 @@ class MetadataStateMachine:
         return applied.response.SerializeToString()
 
     def snapshot(self) -> bytes:
-        """The whole state, as bytes."""
+        """Returns the whole state, as bytes."""
         self._snapshot_offset = self.image.end_offset
         return self._state.snapshot()
 
     def wants_snapshot(self) -> bool:
-        """One small command, such as the fencing of a broker, may change every partition. So this counts records."""
+        """Returns True if many records were applied since the last snapshot.
+
+        One small command, such as the fencing of a broker, may change every partition. So this counts records.
+        """
         records = self.image.end_offset - self._snapshot_offset
         return records >= max(SNAPSHOT_RECORDS_MIN, self.image.partition_count)
 
@@ -99,8 +102,10 @@ class MetadataStateMachine:
 
 
 def _log_settings_without_effect(records: Sequence[MetadataRecord]) -> None:
-    """One line for a command, however many topics it names."""
-    keys = {each.config.key for each in records if each.config.HasField("value") and _has_no_effect(each.config)}
+    """Warns of settings that have no effect, in one line for a command, however many topics it names."""
+    keys = {
+        record.config.key for record in records if record.config.HasField("value") and _has_no_effect(record.config)
+    }
     if keys:
         logger.warning("settings_without_effect keys=%s", ",".join(sorted(keys)))
 
@@ -112,7 +117,7 @@ def _has_no_effect(record: ConfigRecord) -> bool:
 
 
 def _count_unclean(records: Sequence[MetadataRecord], before: MetadataImage) -> int:
-    """How many of these records elect a leader that may lack committed records."""
+    """Returns how many of these records elect a leader that may lack committed records."""
     count = 0
     for record in records:
         if record.partition.leader_recovery_state == RECOVERING:

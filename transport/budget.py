@@ -53,7 +53,8 @@ class Budget(Generic[Holder]):
         close: Callable[[Holder, str], object] | None = None,
         order: Callable[[Holder], Any] | None = None,
     ) -> None:
-        """
+        """Creates an empty budget.
+
         :param close: ends a holder, for the given reason. Without it, users are only paused or refused.
         :param order: the lowest of a user's holders is closed first; by default, the largest
         """
@@ -81,7 +82,10 @@ class Budget(Generic[Holder]):
             self.total += change
 
     def add(self, holder: Holder, user: str, change: int) -> None:
-        """Like `set`, with the difference. A holder that was closed may still give back what it had."""
+        """Changes a holder's amount by a difference.
+
+        See `set`. A holder that was closed may still give back what it had.
+        """
         self.set(holder, user, max(0, self.amount_of(holder) + change))
 
     def release(self, holder: Holder) -> None:
@@ -105,7 +109,7 @@ class Budget(Generic[Holder]):
         return self._holders.get(user, {})
 
     def available(self, user: str) -> int:
-        """How much more the user may take. It is negative if the user holds more than its share."""
+        """Returns how much more the user may take. It is negative if the user holds more than its share."""
         # With the 1, a lone user can have all of a limit of a few things.
         return (self.factor * (self.limit - self.total + 1) - self._held.get(user, 0)) // (self.factor + 1)
 
@@ -115,7 +119,7 @@ class Budget(Generic[Holder]):
         return self.total > self.factor * (self.limit - self.total) and self.available(self._largest_user()) < 0
 
     def admits(self, user: str, amount: int) -> bool:
-        """Whether the user may take this much more. If necessary, closes holders of users that have far more.
+        """Returns whether the user may take this much more. If necessary, closes holders of users that have far more.
 
         A user who holds nothing may take all that is free, so that one large request can always be served.
         """
@@ -161,4 +165,4 @@ class Budget(Generic[Holder]):
 
     def _close_one_of(self, user: str) -> None:
         holders = self._holders[user]
-        self.close(min(holders, key=self._order or (lambda each: -holders[each])))
+        self.close(min(holders, key=self._order or (lambda holder: -holders[holder])))

@@ -124,7 +124,7 @@ CLIENT_CALLS_MAX: Final = 40_000
 
 
 def _timeouts(setup_timeout_ms: int) -> Options:
-    """The options that depend on the round trip, for channels and servers. gRPC lets none of them grow."""
+    """Returns the options that depend on the round trip, for channels and servers. gRPC lets none of them grow."""
     return (
         ("grpc.min_reconnect_backoff_ms", setup_timeout_ms),  # despite its name, the time of one attempt to connect
         ("grpc.keepalive_timeout_ms", setup_timeout_ms),  # also TCP's user timeout
@@ -141,7 +141,7 @@ def client_channel(
     certificates: Certificates | None = None,
     setup_timeout_ms: int = SETUP_TIMEOUT_MS,
 ) -> grpc.aio.Channel:
-    """With `certificates` it uses TLS, and checks the name of the host."""
+    """Opens a channel for a client. With `certificates` it uses TLS, and checks the name of the host."""
     return _open(address, (*CLIENT_OPTIONS, *_timeouts(setup_timeout_ms), *more_options), certificates)
 
 
@@ -202,7 +202,10 @@ def _open(
 
 
 def _expecting(name: str | None, options: Options) -> Options:
-    """With `name`, the server's certificate must have it in place of the name of its host."""
+    """Returns the options for a channel.
+
+    With `name`, the server's certificate must have it in place of the name of its host.
+    """
     return options if name is None else (*options, ("grpc.ssl_target_name_override", name))
 
 
@@ -291,7 +294,7 @@ def address_of(host: str, port: int) -> str:
 
 
 def error_number(error: grpc.RpcError) -> int | None:
-    """The number of the Kafka error with which a server ended the call; None if gRPC itself ended it."""
+    """Returns the number of the Kafka error with which a server ended the call; None if gRPC itself ended it."""
     if isinstance(error, grpc.aio.AioRpcError):
         for key, value in error.trailing_metadata() or ():  # dict() fails on it in old versions of grpcio
             if key == ERROR_CODE_KEY:

@@ -44,13 +44,16 @@ def read(requests: AsyncIterator[Any]) -> aclosing[Any]:
 
 
 async def read_next(context: Context) -> Any:
-    """The next request, or `grpc.aio.EOF`. A deserializer that needs time may return a coroutine for the request."""
+    """Returns the next request, or `grpc.aio.EOF`.
+
+    A deserializer that needs time may return a coroutine for the request.
+    """
     request = await context.read()
     return await request if iscoroutine(request) else request
 
 
 async def read_single(context: Context) -> Any:
-    """The request of a call that has only one, but is served as a stream.
+    """Returns the request of a call that has only one, but is served as a stream.
 
     gRPC reads a single request before it calls the method, but not those of a stream. On the wire both are the same, so
     guards serve every request as a stream, and read it once they know the caller: attackers could fill the memory with
@@ -73,7 +76,7 @@ def unread(handler: Any, admit: Callable[[Context], Awaitable[None]] | None = No
             await admit(context)
         return await handler.unary_unary(handler.request_deserializer(b""), context)
 
-    made: grpc.RpcMethodHandler[Any, Any] = grpc.stream_unary_rpc_method_handler(
+    streaming_handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_unary_rpc_method_handler(
         response, handler.request_deserializer, handler.response_serializer
     )
-    return made
+    return streaming_handler

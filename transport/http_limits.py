@@ -37,7 +37,7 @@ class HttpLimits:
         self.responses = Budget("http_responses", BYTES_MAX, close=abort, order=attrgetter("read_at"))
 
     def protocol(self) -> type[asyncio.Protocol]:
-        """For the option `http` of uvicorn's own server."""
+        """Returns a protocol class with these limits, for the option `http` of uvicorn's own server."""
         limits = self
 
         class LimitedProtocol(H11Protocol):

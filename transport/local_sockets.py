@@ -43,7 +43,7 @@ def widen_local_sockets() -> None:
     Linux takes about 200 KB from a Unix socket before the receiver must read, and macOS 8 KB. With messages of a
     megabyte, both sides would wait for each other many times for each of them. TCP enlarges its buffers by itself.
     """
-    _with_each(lambda found: found.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES))
+    _with_each(lambda connection: connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES))
 
 
 def close_connections_to_nodes(folder: Path) -> None:
@@ -53,14 +53,14 @@ def close_connections_to_nodes(folder: Path) -> None:
     Both ends see a closed connection, and connect again if they still find each other's sockets.
     """
 
-    def close(found: socket.socket) -> None:
-        path = found.getsockname() or found.getpeername()  # only the side that listened has a name
+    def close(connection: socket.socket) -> None:
+        path = connection.getsockname() or connection.getpeername()  # only the side that listened has a name
         if not isinstance(path, str) or not os.path.basename(path).isdecimal() or folder not in Path(path).parents:
             return
-        found.getpeername()  # fails for the socket that listens, which must go on
-        (pid,) = struct.unpack("i", found.getsockopt(*_PEER_PID, struct.calcsize("i")))
+        connection.getpeername()  # fails for the socket that listens, which must go on
+        (pid,) = struct.unpack("i", connection.getsockopt(*_PEER_PID, struct.calcsize("i")))
         if pid != os.getpid():
-            found.shutdown(socket.SHUT_RDWR)
+            connection.shutdown(socket.SHUT_RDWR)
 
     _with_each(close)
 
@@ -69,15 +69,15 @@ def connected_tcp_ports() -> set[int]:
     """Returns the ports at the other end of this process's TCP connections, without those that were closed there."""
     ports: set[int] = set()
 
-    def note(found: socket.socket) -> None:
-        port = found.getpeername()[1]
+    def note(connection: socket.socket) -> None:
+        port = connection.getpeername()[1]
         if sys.platform == "linux":  # it also shows an end behind bytes that nobody has read yet
             end = select.poll()
-            end.register(found, select.POLLRDHUP)
+            end.register(connection, select.POLLRDHUP)
             if end.poll(0):
                 return
         with suppress(BlockingIOError):
-            if sys.platform != "win32" and not found.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
+            if sys.platform != "win32" and not connection.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
                 return
         ports.add(port)
 
@@ -95,8 +95,8 @@ def _with_each(do: Callable[[socket.socket], None], families: Collection[int] = 
         try:
             if not stat.S_ISSOCK(os.fstat(descriptor).st_mode):
                 continue
-            with socket.socket(fileno=os.dup(descriptor)) as found:  # closes only the duplicate
-                if sys.platform != "win32" and found.family in (families or (socket.AF_UNIX,)):
-                    do(found)
+            with socket.socket(fileno=os.dup(descriptor)) as connection:  # closes only the duplicate
+                if sys.platform != "win32" and connection.family in (families or (socket.AF_UNIX,)):
+                    do(connection)
         except OSError:  # another thread has just closed it, or it is not connected
             continue

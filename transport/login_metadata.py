@@ -35,18 +35,18 @@ class LoginMessage(NamedTuple):
 
     @classmethod
     def read(cls, metadata: Iterable[tuple[str, str | bytes]]) -> Self:
-        """Missing fields are empty."""
-        found = dict(metadata)
-        auth_bytes = found.get(_AUTH_BYTES)
+        """Reads a login from the metadata of a call. Missing fields are empty."""
+        values = dict(metadata)
+        auth_bytes = values.get(_AUTH_BYTES)
         return cls(
-            str(found.get(_MECHANISM, "")),
+            str(values.get(_MECHANISM, "")),
             auth_bytes if isinstance(auth_bytes, bytes) else b"",
-            str(found.get(_EXCHANGE_ID, "")),
+            str(values.get(_EXCHANGE_ID, "")),
         )
 
 
 def bearer_token(metadata: Iterable[Any] | None) -> str | None:
-    """The token in the metadata of a call, if it has one."""
+    """Returns the token in the metadata of a call, if it has one."""
     for key, value in metadata or ():
         if key == "authorization" and isinstance(value, str) and value.startswith(_BEARER):
             return value.removeprefix(_BEARER)

@@ -49,7 +49,7 @@ class LoginRateLimit:
         return True
 
     def must_wait(self, attempt: Attempt) -> bool:
-        """True if too many logins have failed at the attempt's address."""
+        """Returns True if too many logins have failed at the attempt's address."""
         while self._failures and self._failures[0].time_s <= attempt.time_s - WINDOW_S:
             self._failures.popleft()
         if attempt.time_s >= self._refusals_end_s:
@@ -57,15 +57,15 @@ class LoginRateLimit:
         who = attempt.user, attempt.address
         if self._is_known(attempt) and self._refusals[who] < REFUSALS_PER_USER_MAX:
             return False
-        users = [each.user for each in self._failures if each.address == attempt.address]
+        users = [failure.user for failure in self._failures if failure.address == attempt.address]
         is_refused = len(users) >= FAILURES_PER_ADDRESS_MAX or users.count(attempt.user) >= FAILURES_PER_USER_MAX
         if is_refused and who in self._known:
             self._refusals[who] += 1
         return is_refused
 
     def delay_s(self, attempt: Attempt) -> float:
-        """How long the outcome of an admitted attempt must be held back, whether it is right or wrong."""
-        failures = 0 if self._is_known(attempt) else sum(each.user == attempt.user for each in self._failures)
+        """Returns how long the outcome of an admitted attempt must be held back, whether it is right or wrong."""
+        failures = 0 if self._is_known(attempt) else sum(failure.user == attempt.user for failure in self._failures)
         return min(DELAY_S_MAX, _DELAY_PER_FAILURE_S * max(0, failures - FAILURES_PER_USER_MAX))
 
     def withdraw(self, attempt: Attempt) -> None:

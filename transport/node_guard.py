@@ -31,7 +31,10 @@ class NodeGuard(grpc.aio.ServerInterceptor):
     """Use it on a server whose clients must prove that they are nodes."""
 
     def __init__(self, cluster: str, protection: NodeProtection | None = None) -> None:
-        """`cluster` is the name in this node's own certificate. With `protection`, that decides who is a node."""
+        """Creates the guard.
+
+        `cluster` is the name in this node's own certificate. With `protection`, that decides who is a node.
+        """
         self._cluster = cluster
         self._protection = protection
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
@@ -85,7 +88,10 @@ class NodeGuard(grpc.aio.ServerInterceptor):
         return _Admitted(self, method, caller, context)
 
     async def refuse(self, method: str, reason: str, context: Context) -> NoReturn:
-        """:raises grpc.aio.AbortError: always."""
+        """Refuses a call, and logs the reason unless another refusal was just logged.
+
+        :raises grpc.aio.AbortError: always.
+        """
         now_s = time.monotonic()
         if now_s - self._logged_at_s >= _LOG_INTERVAL_S:
             self._logged_at_s = now_s
@@ -103,7 +109,10 @@ class _Admitted:
         self.caller: Final = caller
 
     async def check(self, message: Any) -> None:
-        """:raises grpc.aio.AbortError: it speaks in another node's name."""
+        """Checks that the caller may send this message.
+
+        :raises grpc.aio.AbortError: it speaks in another node's name.
+        """
         reason = self.caller.why_message_refused(message)
         if reason is not None:
             await self._guard.refuse(self._method, reason, self._context)
@@ -169,7 +178,10 @@ def _stream(behaviour: Callable[..., AsyncIterator[Any]], admit: Admit, asks: st
 
 @lru_cache(maxsize=1_000)
 def _names(certificate: bytes) -> frozenset[NodeName]:
-    """A foreign certificate may have names that cannot be read; then it names no node."""
+    """Returns the nodes that a certificate names.
+
+    A foreign certificate may have names that cannot be read; then it names no node.
+    """
     try:
         return node_names(certificate_names(certificate).uris)
     except ValueError:

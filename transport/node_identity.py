@@ -40,13 +40,13 @@ class NodeName(NamedTuple):
 
 
 def node_names(uris: Iterable[str]) -> frozenset[NodeName]:
-    """The nodes among the names of a certificate. Empty for the certificate of a client."""
-    found = filter(None, map(_URI.fullmatch, uris))
-    return frozenset(NodeName(name[1], NodeRole(name[2]), int(name[3])) for name in found)
+    """Returns the nodes among the names of a certificate. Empty for the certificate of a client."""
+    matches = filter(None, map(_URI.fullmatch, uris))
+    return frozenset(NodeName(name[1], NodeRole(name[2]), int(name[3])) for name in matches)
 
 
 def own_name(uris: Iterable[str], role: NodeRole, node_id: int) -> NodeName:
-    """The name of this node in its own certificate. It also says which cluster this is.
+    """Returns the name of this node in its own certificate. It also says which cluster this is.
 
     :raises KafkaConfigurationError: the certificate is another node's, or none of a node
     """
@@ -56,9 +56,9 @@ def own_name(uris: Iterable[str], role: NodeRole, node_id: int) -> NodeName:
         return own[0]
     if own:
         raise KafkaConfigurationError(f"names {role} {node_id} of several clusters; a node belongs to one")
-    found = ", ".join(sorted(map(str, names))) or "no node"
+    named = ", ".join(sorted(map(str, names))) or "no node"
     raise KafkaConfigurationError(
-        f"must name this node with the URI klamm://CLUSTER/{role}/{node_id}, but names {found}; create it with "
+        f"must name this node with the URI klamm://CLUSTER/{role}/{node_id}, but names {named}; create it with "
         f"`klamm certs node {node_id} HOST`, or correct node.id"
     )
 
@@ -129,7 +129,10 @@ def _broker_id(message: Any) -> int | None:
 
 
 def _witness(request: Any) -> int | None:
-    """What a broker says that it has seen can stop the controllers (rule 43)."""
+    """Returns the id of the broker that claims to have seen metadata, if any.
+
+    What a broker says that it has seen can stop the controllers (rule 43).
+    """
     return _broker_id(request) if request.HasField("seen") else None
 
 
@@ -167,20 +170,23 @@ class Caller:
     """The other side of one call, as its certificate names it."""
 
     def __init__(self, names: frozenset[NodeName], cluster: str, rule: Rule, *, is_any_node: bool = False) -> None:
-        """:param is_any_node: it has proved to be a node, but not which one (`node_protection.py`)"""
+        """Identifies the caller.
+
+        :param is_any_node: it has proved to be a node, but not which one (`node_protection.py`)
+        """
         self._is_any_node = is_any_node
         self._names = names
         self._rule = rule
         self._ids = frozenset(name.node_id for name in names if name.cluster == cluster and name.role in rule.roles)
 
     def why_refused(self) -> str | None:
-        """Why this side may not make the call at all; None if it may."""
+        """Returns why this side may not make the call at all; None if it may."""
         if self._ids or self._is_any_node or not self._rule.roles:
             return None
         return f"only a {' or '.join(sorted(self._rule.roles))} of this cluster may do this, {self._shown()}"
 
     def why_message_refused(self, message: Any) -> str | None:
-        """Why this side may not send this message; None if it may."""
+        """Returns why this side may not send this message; None if it may."""
         claimed = self._rule.claimed_id(message)
         if claimed is None or claimed in self._ids:
             return None

@@ -66,7 +66,7 @@ class NodeNetwork:
         return self.socket_dir is not None or self.certificates is not None
 
     def impostors(self, role: NodeRole) -> str | None:
-        """Who can pose as a node at the port of this role, such as "whoever reaches"; None if only nodes can."""
+        """Returns who can pose as a node at the port of this role, such as "whoever reaches"; None if only nodes can."""
         protection = self.protections.get(role)
         if self.is_closed or (protection is not None and protection.token):
             return None
@@ -85,12 +85,12 @@ class NodeNetwork:
         return f"unix:{self.socket_path(int(address.rpartition(':')[2]))}"
 
     def socket_path(self, port: int) -> Path:
-        """The socket of the node with this port. Only for a network with sockets."""
+        """Returns the socket of the node with this port. Only for a network with sockets."""
         assert self.socket_dir is not None
         return self.socket_dir / str(port)
 
     def lacks_socket(self, address: str) -> bool:
-        """True if the node at host:port cannot be listening, because its socket is not there. Never for TCP.
+        """Returns True if the node at host:port cannot be listening, because its socket is not there. Never for TCP.
 
         After a connection has failed, gRPC waits 100 ms or more. Nodes that start together save that by asking first.
         """
@@ -125,8 +125,8 @@ def make_private(folder: Path) -> None:
     if sys.platform == "win32":
         raise SocketDirectoryError(USE_WSL)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    found = folder.lstat()
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid() or found.st_mode & _FOR_OTHERS:
+    folder_stat = folder.lstat()
+    if not stat.S_ISDIR(folder_stat.st_mode) or folder_stat.st_uid != os.geteuid() or folder_stat.st_mode & _FOR_OTHERS:
         raise SocketDirectoryError(
             f"{folder}: other users may enter this directory, so they could pose as nodes; give it to the user of the "
             "nodes, and run `chmod 700` on it"
@@ -134,7 +134,7 @@ def make_private(folder: Path) -> None:
 
 
 def _is_served(path: Path) -> bool:
-    """True if a process accepts connections there. gRPC would take its socket away."""
+    """Returns True if a process accepts connections there. gRPC would take its socket away."""
     if sys.platform == "win32":
         return False
     with socket.socket(socket.AF_UNIX) as probe:

@@ -67,9 +67,9 @@ class NodeProtection:
         return CallerSide(TlsStores(None, trust), self.token and _bound(self.token, certificate), _ANONYMOUS_HOST)
 
     def why_refused(self, subject: str | None, token: str) -> str | None:
-        """Why a caller is no node; None if it is one. TLS has checked its certificate, if one is required."""
+        """Returns why a caller is no node; None if it is one. TLS has checked its certificate, if one is required."""
         if self.token is not None:
-            if not any(hmac.compare_digest(token.encode(), each.encode()) for each in self.accepted_tokens):
+            if not any(hmac.compare_digest(token.encode(), accepted.encode()) for accepted in self.accepted_tokens):
                 return "the caller has neither the user and password of this node, nor those of a super user"
         elif self.is_node is not None and not (subject is not None and self.is_node(subject)):
             return f"{subject!r} is neither the subject of this node's certificate, nor in super.users"
@@ -83,8 +83,9 @@ def login_token(user: str, password: str) -> str:
 
 
 def without_authority(tokens: tuple[str, ...]) -> NodeProtection:
-    """Protection for nodes that have passwords and no certificates. `tokens` are those of `login_token`, this node's
-    first.
+    """Returns protection for nodes that have passwords and no certificates.
+
+    `tokens` are those of `login_token`, this node's first.
     """
     from .tls.server_identities import ServerIdentities
 
@@ -100,13 +101,16 @@ def stores_for_nobody() -> TlsFiles:
 
 
 def _bound(token: str, certificate: bytes) -> str:
-    """A token that only the server with this certificate (DER) accepts."""
+    """Returns a token that only the server with this certificate (DER) accepts."""
     return hmac.digest(token.encode(), certificate, "sha256").hex()
 
 
 @cache
 def _own_key() -> Certificates:
-    """Each process makes its own. It is valid from 1970 on, so that no clock matters."""
+    """Returns this process's own key and certificate, which no trusted authority has signed.
+
+    It is valid from 1970 on, so that no clock matters.
+    """
     from .tls.authority import CertificateAuthority
 
     authority = CertificateAuthority.create("Anybody", _DAY_S, days=2 * _CENTURY_DAYS)

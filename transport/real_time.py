@@ -12,7 +12,7 @@ _CLOCK_ID: Final[int | None] = getattr(time, "CLOCK_UPTIME_RAW", getattr(time, "
 
 
 def monotonic_ns() -> int:
-    """Like `time.monotonic_ns`."""
+    """Returns `time.monotonic_ns()` of the real clock."""
     clock = time.monotonic_ns  # any other stand-in, such as the simulator's, is meant to be used
     if sys.platform != "win32" and _CLOCK_ID is not None and getattr(clock, "__module__", "") == "freezegun.api":
         return time.clock_gettime_ns(_CLOCK_ID)
@@ -20,12 +20,12 @@ def monotonic_ns() -> int:
 
 
 def monotonic_s() -> float:
-    """Like `time.monotonic`."""
+    """Returns `time.monotonic()` of the real clock."""
     return monotonic_ns() / 1e9
 
 
 def wall_time() -> float:
-    """The seconds since 1970, as other processes see them."""
+    """Returns the seconds since 1970, as other processes see them."""
     if (escape_hatch := _time_machine()) is not None:
         return float(escape_hatch.time.time())
     if sys.platform == "win32":
@@ -34,13 +34,14 @@ def wall_time() -> float:
 
 
 def is_wall_time_faked() -> bool:
-    """True if a call of gRPC must not get a timeout. It adds that to `time.time()` and compares the sum with the real
-    clock, so the call would end at once or never.
+    """Returns True if a call of gRPC must not get a timeout.
+
+    It adds that to `time.time()` and compares the sum with the real clock, so the call would end at once or never.
     """
     return not isinstance(time.time, BuiltinFunctionType) or _time_machine() is not None
 
 
 def _time_machine() -> Any:
-    """time-machine's way to the real clocks, while it has replaced them."""
+    """Returns time-machine's way to the real clocks, while it has replaced them."""
     escape_hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
     return escape_hatch if escape_hatch is not None and escape_hatch.is_travelling() else None

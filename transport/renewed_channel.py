@@ -86,7 +86,10 @@ class RenewedChannel(grpc.aio.Channel):
         open_channel: Open,
         servers: ServerIdentities | None = None,
     ) -> None:
-        """With `servers`, it also opens a new connection when the server has another certificate."""
+        """Creates the channel.
+
+        With `servers`, it also opens a new connection when the server has another certificate.
+        """
         self._servers = servers
         self._target = target
         self._can_move = can_move(target)
@@ -106,7 +109,7 @@ class RenewedChannel(grpc.aio.Channel):
         return None if self._servers is None else self._servers.of(self._target)
 
     def newest(self) -> _Connection:
-        """The connection for a call that begins now."""
+        """Returns the connection for a call that begins now."""
         before = self._newest
         if self._is_closed:
             return before
@@ -169,7 +172,7 @@ class RenewedChannel(grpc.aio.Channel):
         """Ends all calls."""
         self._is_closed = True
         old, self._old = self._old, set()
-        await asyncio.gather(*(each.channel.close(grace) for each in (*old, self._newest)), *self._tasks)
+        await asyncio.gather(*(connection.channel.close(grace) for connection in (*old, self._newest)), *self._tasks)
 
     async def __aenter__(self) -> Self:
         if self._servers is not None:

@@ -71,7 +71,7 @@ class Attempt:
         return round(1000 * (self._now_s() - self.began_s))
 
     def end(self, *, has_response: bool) -> None:
-        """For a caller that cannot use `with`, or that gets its failures as values."""
+        """Ends the attempt, for a caller that cannot use `with`, or that gets its failures as values."""
         self._timeouts._ended(self, has_response=has_response)
 
     def __enter__(self) -> Self:

@@ -75,7 +75,10 @@ _TRANSIENT: Final = frozenset(
 
 
 def _is_retried(response: CommandResponse) -> bool:
-    """True unless it is the answer for the client. One that exceeds its quota is told how long to wait (KIP-599)."""
+    """Returns True if the command must be sent again, and False if the client gets this response.
+
+    One that exceeds its quota is told how long to wait (KIP-599).
+    """
     is_over_quota = response.error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED and response.throttle_time_ms > 0
     return response.error_code in _RETRIED and not is_over_quota
 
@@ -146,7 +149,7 @@ class ControllerClient:
         return self._behind is not None
 
     async def submit(self, command: Command, *, timeout_ms: int) -> CommandResponse:
-        """Has the active controller carry out a command exactly once.
+        """Asks the active controller to carry out a command exactly once.
 
         Gives up after `timeout_ms` and returns REQUEST_TIMED_OUT: it is then unknown whether the command took effect.
         Any other error is the controllers' own answer.
@@ -199,7 +202,10 @@ class ControllerClient:
         return response
 
     async def describe_quorum(self, *, timeout_ms: int = 1_000) -> DescribeQuorumResponse | None:
-        """The state of the quorum according to the active controller, or else to any other. None if none answers."""
+        """Returns the state of the quorum according to the active controller, or else to any other.
+
+        None if none answers.
+        """
         active = self._active
         links = [active.link] if active is not None else [*filter(None, (self._behind,))]
         links += [link for link in self._links.values() if link not in links]
@@ -210,7 +216,7 @@ class ControllerClient:
         return None
 
     async def cluster_id(self, *, timeout_ms: int, expected: str = "") -> str:
-        """The id of the cluster that the controllers belong to. Waits for a controller that knows it.
+        """Returns the id of the cluster that the controllers belong to. Waits for a controller that knows it.
 
         If they belong to several, it is the `expected` one.
 
@@ -219,10 +225,10 @@ class ControllerClient:
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 pause_ms = SEARCH_PAUSE_MS
-                while (found := await self._ask_for_cluster_id(expected)) is None:
+                while (cluster_id := await self._ask_for_cluster_id(expected)) is None:
                     await asyncio.sleep(jittered(pause_ms) / 1000)
                     pause_ms = min(pause_ms + SEARCH_PAUSE_MS // 10, SEARCH_PAUSE_MS_MAX)
-                return found
+                return cluster_id
         except TimeoutError:
             raise KafkaTimeoutError(
                 f"no controller of a running cluster answered within {timeout_ms} ms ({self._addresses()}); start the "
@@ -248,7 +254,7 @@ class ControllerClient:
                 task.cancel()
 
     async def active(self, *, timeout_ms: int | None = None) -> ActiveController:
-        """The active controller. Waits for one if there is none.
+        """Returns the active controller. Waits for one if there is none.
 
         :raises NodeNotReadyError: none was found in time
         """
@@ -264,7 +270,7 @@ class ControllerClient:
             ) from None
 
     def report_failure(self, active: ActiveController, reason: str) -> None:
-        """Call this when `active` failed or said that it is not active. Searches for the next active controller."""
+        """Forgets `active`, which has failed or said that it is not active. Searches for the next active controller."""
         if self._active is not active or self._closed:
             return
         logger.info(
@@ -279,12 +285,17 @@ class ControllerClient:
         self._start_search()
 
     def search_again(self, reason: str) -> None:
-        """Call this when `seen` has changed so that the active controller may have to be refused."""
+        """Looks for the active controller again.
+
+        Call this when `seen` has changed, because the controller may then have to be refused.
+        """
         if self._active is not None:
             self.report_failure(self._active, reason)
 
     def suspect(self, active: ActiveController) -> None:
-        """Call this when `active` has been silent for a while. Asks whether another controller is active.
+        """Starts a search for another controller, because `active` has been silent for a while.
+
+        Asks whether another controller is active.
 
         If none is, this one may only be busy, and its streams stay open: closing them would make things worse.
         """
@@ -331,7 +342,7 @@ class ControllerClient:
         rounds = -FIRST_SEARCH_ROUNDS if self._network.socket_dir is not None and not self._epoch_seen else 0
         probes: _Probes = {}
         try:
-            while (found := await self._ask_all(probes)) is None:
+            while (discovered := await self._ask_all(probes)) is None:
                 rounds += 1
                 pause_ms = min(SEARCH_PAUSE_MS * (1 + max(0, rounds - SEARCH_ROUNDS_FAST)), SEARCH_PAUSE_MS_MAX)
                 await asyncio.sleep(jittered(pause_ms if rounds > 0 else FIRST_SEARCH_PAUSE_MS) / 1000)
@@ -339,15 +350,15 @@ class ControllerClient:
             for probe in probes.values():
                 probe.cancel()
         current = self._active  # not None if it was only suspected
-        if current is not None and current.controller_epoch >= found.controller_epoch:
+        if current is not None and current.controller_epoch >= discovered.controller_epoch:
             return
-        self._active, self._behind = found, None
-        self._epoch_seen = max(self._epoch_seen, found.controller_epoch)
+        self._active, self._behind = discovered, None
+        self._epoch_seen = max(self._epoch_seen, discovered.controller_epoch)
         logger.info(
             "controller_found controller=%d epoch=%d address=%s",
-            found.controller_id,
-            found.controller_epoch,
-            found.link.address,
+            discovered.controller_id,
+            discovered.controller_epoch,
+            discovered.link.address,
         )
         self._wake()
 
@@ -385,7 +396,7 @@ class ControllerClient:
     async def _ask(
         self, link: ControllerLink, timeout_ms: int, *, with_problems: bool = False
     ) -> DescribeQuorumResponse | None:
-        """The answer of a controller, or None if there is none, or if it belongs to another cluster."""
+        """Returns the answer of a controller, or None if there is none, or if it belongs to another cluster."""
         seen = self.seen if self.seen.end_offset else None
         request = DescribeQuorumRequest(without_problems=not with_problems, broker_id=self._broker_id, seen=seen)
         response = await self._probe(link, timeout_ms, request)
@@ -401,7 +412,10 @@ class ControllerClient:
     async def _probe(
         self, link: ControllerLink, timeout_ms: int, request: DescribeQuorumRequest = _WHO_IS_ACTIVE
     ) -> DescribeQuorumResponse | None:
-        """`timeout_ms` grows if this controller is known to be slow, or keeps missing it."""
+        """Asks one controller to describe the quorum.
+
+        `timeout_ms` grows if this controller is known to be slow, or keeps missing it.
+        """
         try:
             with self._timeouts.attempt((link, timeout_ms), max(timeout_ms, 2 * link.round_trip_ms)) as attempt:
                 response = await link.stub.DescribeQuorum(request, timeout=attempt.timeout_ms / 1000)
@@ -420,7 +434,7 @@ class ControllerClient:
                 self._links[address] = ControllerLink(*address, self._network)
 
     def addresses(self) -> list[str]:
-        """Where the known controllers are. Other threads may call this."""
+        """Returns the addresses of the known controllers. Other threads may call this."""
         return [link.address for link in self._links.copy().values()]
 
     def _refusals(self) -> str:
@@ -431,12 +445,12 @@ class ControllerClient:
 
 
 def tuple_of(address: tuple[str, int]) -> tuple[str, int]:
-    """The address as a plain tuple, so that it is the same dictionary key as a named tuple's."""
+    """Returns the address as a plain tuple, so that it is the same dictionary key as a named tuple's."""
     return (address[0], address[1])
 
 
 def jittered(milliseconds: int) -> int:
-    """A random time of 0.7 to 1.3 times as long, so that brokers do not retry in step."""
+    """Returns a random time of 0.7 to 1.3 times as long, so that brokers do not retry in step."""
     return max(1, int(milliseconds * random.uniform(0.7, 1.3)))
 
 

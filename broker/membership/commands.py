@@ -89,7 +89,7 @@ class AdminCommands:
     creation: AutomaticCreation = field(init=False, default_factory=AutomaticCreation)
 
     async def submit(self, command: Command, timeout_ms: int) -> CommandResponse:
-        """Has a command carried out exactly once, and waits until this broker has replayed it.
+        """Submits a command to be carried out exactly once, and waits until this broker has replayed it.
 
         The response's error applies to the whole command. REQUEST_TIMED_OUT means that there was no answer within
         `timeout_ms`, and that it is unknown whether the command took effect. As in Apache Kafka, a time-out of 0 or

@@ -70,7 +70,7 @@ class ConfigChanges:
     async def submit(
         self, command: Command, image: MetadataImage, forward: Callable[[Command], Awaitable[CommandResponse]]
     ) -> CommandResponse:
-        """Has a command `incremental_alter_configs` carried out. `forward` sends one to the controllers."""
+        """Carries out or forwards a command `incremental_alter_configs`. `forward` sends one to the controllers."""
         resources = command.incremental_alter_configs.resources
         if len(resources) > ENTRIES_PER_COMMAND_MAX:
             return await forward(command)  # they refuse it
@@ -87,12 +87,14 @@ class ConfigChanges:
         rest = Command()
         rest.CopyFrom(command)
         del rest.incremental_alter_configs.resources[:]
-        rest.incremental_alter_configs.resources.extend(each for each in resources if _identity(each) not in own)
+        rest.incremental_alter_configs.resources.extend(
+            resource for resource in resources if _identity(resource) not in own
+        )
         response = await forward(rest) if rest.incremental_alter_configs.resources else CommandResponse()
         return response if response.error_code else _with_outcomes(response, command, own)
 
     async def _decide(self, command: Command, resource: AlterConfigsResource, image: MetadataImage) -> _Outcome | None:
-        """None if it is for the controllers."""
+        """Returns this broker's own outcome for a resource, or None if the controllers must decide."""
         kind = resource.resource_type
         if kind == CONFIG_RESOURCE_BROKER_LOGGER:
             return self._change_log_levels(command, resource)
@@ -111,7 +113,7 @@ class ConfigChanges:
     # --- brokers ---------------------------------------------------------------------------------------------
 
     async def _broker_error(self, resource: AlterConfigsResource, image: MetadataImage) -> _Outcome | None:
-        """Kafka's error for all of these is INVALID_REQUEST."""
+        """Checks a change of broker settings. As in Kafka, every refusal is INVALID_REQUEST."""
         named = [config for config in resource.configs if config.name not in CLUSTER_CONFIG_KEYS]
         given = [config for config in named if config.operation != ALTER_CONFIG_DELETE]
         if static := sorted({config.name for config in given if self._is_static(config.name)}):
@@ -133,7 +135,9 @@ class ConfigChanges:
         if _PLACEHOLDER.search(config.value):
             return f"{name} has a placeholder of a config provider; only a broker's file may have those"
         if listener is not None and not any(listener in broker.endpoints for broker in image.brokers.values()):
-            known = sorted({each.lower() for broker in image.brokers.values() for each in broker.endpoints})
+            known = sorted(
+                {endpoint_name.lower() for broker in image.brokers.values() for endpoint_name in broker.endpoints}
+            )
             return f"{name}: there is no such listener; the brokers have {', '.join(known)}"
         fate = None if general in self.describer.definition.keys else unsupported(general)
         if isinstance(fate, Refused) and fate.refuses(config.value):
@@ -181,7 +185,8 @@ class ConfigChanges:
         refusal = next(filter(None, (_level_error(config, known) for config in resource.configs)), None)
         if refusal is None and not command.incremental_alter_configs.validate_only:
             levels = {
-                each.name: each.value if each.operation == ALTER_CONFIG_SET else None for each in resource.configs
+                config.name: config.value if config.operation == ALTER_CONFIG_SET else None
+                for config in resource.configs
             }
             for name, level in levels.items():
                 fields = {"broker": self.describer.broker_id, "logger": name, "level": level}
@@ -192,7 +197,9 @@ class ConfigChanges:
 
 
 def names_dead_letter_topic(command: Command) -> bool:
-    """True if the command sets the dead-letter topic of a group, which is checked against the broker's metadata."""
+    """Returns True if the command sets the dead-letter topic of a group, which is checked against the broker's
+    metadata.
+    """
     return any(
         config.name == DEAD_LETTER_TOPIC and config.value
         for resource in command.incremental_alter_configs.resources
@@ -201,7 +208,10 @@ def names_dead_letter_topic(command: Command) -> bool:
 
 
 def _with_dead_letter_settings(command: Command, image: MetadataImage) -> MetadataImage:
-    """One request may both prepare a topic for dead letters, and name it."""
+    """Returns the image with the command's dead-letter settings applied.
+
+    One request may both prepare a topic for dead letters, and name it.
+    """
     records = []
     for resource in command.incremental_alter_configs.resources:
         kind, name = _identity(resource)
@@ -237,7 +247,7 @@ def _identity(resource: AlterConfigsResource | AlterConfigsOutcome) -> tuple[int
 
 
 def _altered(resource: AlterConfigsResource, image: MetadataImage) -> dict[str, str]:
-    """The resource's own settings after the change, without what is appended or subtracted."""
+    """Returns the resource's own settings after the change, without what is appended or subtracted."""
     settings = {} if resource.replace else dict(image.configs.get(_identity(resource), {}))
     for config in resource.configs:
         if config.operation == ALTER_CONFIG_DELETE:
@@ -250,13 +260,13 @@ def _altered(resource: AlterConfigsResource, image: MetadataImage) -> dict[str, 
 def _with_outcomes(
     response: CommandResponse, command: Command, own: Mapping[tuple[int, str], _Outcome]
 ) -> CommandResponse:
-    """One outcome for each resource of the command, in its order.
+    """Returns the response with one outcome for each resource of the command, in its order.
 
     They are matched by name: for a repeated request the controllers answer as they did to the broker before, which may
     have sent them other resources.
     """
     result = response.incremental_alter_configs.resources
-    outcomes = {**own, **{_identity(each): (each.error_code, each.error_message) for each in result}}
+    outcomes = {**own, **{_identity(outcome): (outcome.error_code, outcome.error_message) for outcome in result}}
     del result[:]
     for resource in command.incremental_alter_configs.resources:
         error, message = outcomes.get(_identity(resource), (ErrorCode.INVALID_CONFIG, "another broker has refused it"))

@@ -67,7 +67,7 @@ class ConfigDescriber:
     def describe(
         self, image: MetadataImage, resource_type: int, name: str, keys: Collection[str] | None = None
     ) -> DescribedResource:
-        """The settings of a resource, limited to `keys` if there are any.
+        """Returns the settings of a resource, limited to `keys` if there are any.
 
         A broker with the name "" stands for the whole cluster.
         """
@@ -93,13 +93,13 @@ class ConfigDescriber:
         return DescribedResource(configs=[config for config in configs if not keys or config.name in keys])
 
     def names(self, image: MetadataImage, resource_type: int, brokers: Iterable[BrokerId]) -> list[str]:
-        """The resources of one of `RESOURCE_TYPES` (KIP-1142). Groups count if they have a setting."""
+        """Returns the resources of one of `RESOURCE_TYPES` (KIP-1142). Groups count if they have a setting."""
         if resource_type in (CONFIG_RESOURCE_BROKER, CONFIG_RESOURCE_BROKER_LOGGER):
             return [str(broker_id) for broker_id in brokers]
         return sorted(image.topics if resource_type == CONFIG_RESOURCE_TOPIC else image.configured(resource_type))
 
     def logger_name_error(self, name: str) -> str | None:
-        """A message for the user unless this is the resource with this broker's log levels."""
+        """Returns a message for the user unless this is the resource with this broker's log levels."""
         if name == str(self.broker_id):
             return None
         return f"Each broker has its own log levels: expected broker id {self.broker_id}, but received {name[:40]!r}"
@@ -124,7 +124,7 @@ class ConfigDescriber:
     def of_topic(
         self, image: MetadataImage, overrides: Mapping[str, str], replication_factor: int
     ) -> Iterable[DescribedConfig]:
-        """The settings of a topic with these overrides. The topic need not be in the image."""
+        """Returns the settings of a topic with these overrides. The topic need not be in the image."""
         for key in TOPIC_CONFIG_KEYS.values():
             default = key.default
             if default is None:
@@ -161,14 +161,17 @@ class ConfigDescriber:
             synonyms = self._broker_synonyms(image, name, key, _cluster_default(image, key))
             yield described_by(key.name, synonyms, key.type, key.documentation, read_only=False)
         dynamic = image.broker_config(self.broker_id) if name else image.cluster_config()
-        more = sorted(each for each in {*dynamic, *(self.properties if name else ())} if is_dynamic(each))
+        more = sorted(key_name for key_name in {*dynamic, *(self.properties if name else ())} if is_dynamic(key_name))
         for key_name in dict.fromkeys((*self.definition.keys, *more)):
             is_of_cluster = is_dynamic(key_name) and scope_error(key_name, of_cluster=True) is None
             if key_name not in CLUSTER_CONFIG_KEYS and (name or is_of_cluster):
                 yield self._node_config(image, name, key_name)
 
     def _node_config(self, image: MetadataImage, broker_name: str, name: str) -> DescribedConfig:
-        """A setting that a broker's file may have. With a listener in its name, the general one is a synonym."""
+        """Describes a setting that a broker's file may have.
+
+        With a listener in its name, the general one is a synonym.
+        """
         general = split_key(name)[1]
         key = self.definition.keys.get(general)
         synonyms = self._node_synonyms(image, broker_name, name)
@@ -188,12 +191,15 @@ class ConfigDescriber:
             value, type_name = number, "int"
         synonyms = synonyms or [ConfigSynonym(name, value, ConfigSource.DEFAULT)]
         if key.is_sensitive:
-            value, synonyms = None, [replace(each, value=None) for each in synonyms]
+            value, synonyms = None, [replace(synonym, value=None) for synonym in synonyms]
         described = described_by(name, synonyms, type_name, key.documentation, read_only=not is_dynamic(name))
         return replace(described, value=value, is_sensitive=key.is_sensitive)
 
     def _node_synonyms(self, image: MetadataImage, broker_name: str, name: str) -> list[ConfigSynonym]:
-        """The values that somebody has given. A dynamic one that this broker cannot use is not among its own."""
+        """Returns the values that somebody has given.
+
+        A dynamic one that this broker cannot use is not among its own.
+        """
         is_used = not broker_name or name not in self.rejected()
         own = image.broker_overrides(self.broker_id).get(name) if broker_name and is_used else None
         static = self.properties.get(name) if broker_name else None
@@ -207,7 +213,7 @@ class ConfigDescriber:
         return [ConfigSynonym(name, value.strip(), source) for value, source in sources if value is not None]
 
     def _state_topic_default(self, image: MetadataImage, name: str) -> str | None:
-        """The default of a coordinator topic's setting that depends on the cluster; None for other settings."""
+        """Returns the default of a coordinator topic's setting that depends on the cluster; None for other settings."""
         replication_factor = str(default_replication_factor(image.node_count))
         if name in _STATE_REPLICATION_FACTORS:
             return replication_factor
@@ -222,7 +228,7 @@ class ConfigDescriber:
     # --- groups ----------------------------------------------------------------------------------------------
 
     def group_defaults(self, image: MetadataImage) -> BrokerValues:
-        """This broker's defaults and limits for groups."""
+        """Returns this broker's defaults and limits for groups."""
         values = dict(self._static_group_values)
         for name, text in image.broker_config(self.broker_id).items():
             if name in values and name not in self.rejected():
@@ -231,7 +237,10 @@ class ConfigDescriber:
         return values
 
     def _group_configs(self, image: MetadataImage, group_id: str) -> Iterable[DescribedConfig]:
-        """A group need not exist. Each value is the one in force, which a limit may have changed."""
+        """Describes the settings of a group, which need not exist.
+
+        Each value is the one in force, which a limit may have changed.
+        """
         overrides = image.group_overrides(group_id)
         settings = GroupSettings.resolve(overrides, self.group_defaults(image))
         for name, key in GROUP_CONFIG_KEYS.items():
@@ -267,11 +276,13 @@ class ConfigDescriber:
         }
 
     def _normalized(self, name: str, value: Any) -> str | None:
-        """A value as it is understood. Lists of addresses stay as they are written in the file."""
+        """Returns a value as it is understood. Lists of addresses stay as they are written in the file."""
         return _text(value) if isinstance(value, bool | int | float) else self.properties.get(name, _text(value))
 
     def _advertised(self, image: MetadataImage) -> str:
-        """The endpoints that this broker has registered, with the real ports even if the file says 0 or nothing."""
+        """Returns the endpoints that this broker has registered, with the real ports even if the file says 0 or
+        nothing.
+        """
         broker = image.brokers.get(self.broker_id)
         endpoints = {} if broker is None else broker.endpoints
         return ",".join(f"{name}://{endpoint}" for name, endpoint in sorted(endpoints.items()))
@@ -282,7 +293,7 @@ def _logger_configs(levels: Mapping[str, str]) -> Iterable[DescribedConfig]:
 
 
 def _cluster_default(image: MetadataImage, key: ConfigKey) -> str | None:
-    """The default as text. It may depend on the number of brokers."""
+    """Returns the default as text. It may depend on the number of brokers."""
     if key.default is not None:
         return key.default
     replication_factor = default_replication_factor(image.node_count)
@@ -296,7 +307,7 @@ def _default_min_insync_replicas(replication_factor: int) -> str:
 
 
 def _text(value: Any) -> str | None:
-    """A typed value as it would be written in the file."""
+    """Returns a typed value as it would be written in the file."""
     if value is None or isinstance(value, str):
         return value
     if isinstance(value, bool):

@@ -72,7 +72,7 @@ class CutOffWatch:
         network: NodeNetwork,
         session_timeout_ms: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`silent_s` tells for how long no active controller has answered this broker."""
+        """Creates the watch. `silent_s` tells for how long no active controller has answered this broker."""
         self._session_timeout_ms = session_timeout_ms
         self._broker_id = broker_id
         self._silent_s = silent_s
@@ -83,11 +83,11 @@ class CutOffWatch:
         self._may_be_last = False
 
     def is_cut_off(self) -> bool:
-        """True while the broker is not ready. That ends with the first response of an active controller."""
+        """Returns True while the broker is not ready. That ends with the first response of an active controller."""
         return self._was_cut_off and self._is_silent()
 
     def refuses_clients(self) -> bool:
-        """True while it is cut off, unless it has been alone for long."""
+        """Returns True while it is cut off, unless it has been alone for long."""
         return self.is_cut_off() and not self._may_be_last
 
     def _is_silent(self) -> bool:
@@ -118,13 +118,13 @@ class CutOffWatch:
             if broker_id != self._broker_id and broker.active and broker.endpoint_for_brokers is not None
         ]
         asked = random.sample(others, min(len(others), ASKED_MAX))
-        responses = [each for each in await asyncio.gather(*map(self._ask, asked)) if each is not None]
+        responses = [response for response in await asyncio.gather(*map(self._ask, asked)) if response is not None]
         if any(responses):
             return Contact.LEFT_OUT
         return Contact.ALONE if 2 * len(responses) < len(asked) else Contact.IN_TOUCH
 
     async def _ask(self, other: Endpoint) -> bool | None:
-        """Like `probe_broker`, but False for a broker that is known to be dead."""
+        """Probes a broker like `probe_broker`, but returns False if it is known to be dead."""
         timeout_s = self._network.setup_timeout_ms / 1000 + RESPONSE_S_MAX  # a slow broker must not count as absent
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
@@ -134,13 +134,13 @@ class CutOffWatch:
 
 
 async def probe_repeatedly(other: Endpoint, network: NodeNetwork, timeouts: GrowingTimeouts) -> bool | None:
-    """Like `probe_broker`, with a timeout that is short at first."""
+    """Probes a broker like `probe_broker`, with a timeout that is short at first."""
     with timeouts.attempt(other, 1000 * RESPONSE_S_MAX) as attempt:
         return await probe_broker(other, network, attempt.timeout_ms / 1000)
 
 
 async def probe_broker(other: Endpoint, network: NodeNetwork, timeout_s: float) -> bool | None:
-    """Whether another broker hears an active controller; None if it does not answer."""
+    """Returns whether another broker hears an active controller; None if it does not answer."""
     async with replica_channel(str(other), network) as channel:
         stub: Any = ReplicationStub(channel)  # the channel decides whether calls are awaited
         try:

@@ -55,6 +55,6 @@ class DescribedResource:
 def described_by(
     name: str, synonyms: list[ConfigSynonym], type_name: str, documentation: str, *, read_only: bool
 ) -> DescribedConfig:
-    """A setting that has the value and the source of its first synonym."""
+    """Returns a setting that has the value and the source of its first synonym."""
     first = synonyms[0] if synonyms else ConfigSynonym(name, None, ConfigSource.DEFAULT)
     return DescribedConfig(name, first.value, first.source, type_name, documentation, read_only, tuple(synonyms))

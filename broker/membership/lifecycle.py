@@ -91,7 +91,9 @@ class BrokerLifecycle:
         problems: Callable[[], ProblemReport | None] = lambda: None,
         fill_heartbeat: Callable[[BrokerHeartbeat, bool], None] = lambda *_: None,
     ) -> None:
-        """`on_fatal` is called if the broker cannot continue: its id was taken, or it belongs to another cluster. The
+        """Creates the lifecycle.
+
+        `on_fatal` is called if the broker cannot continue: its id was taken, or it belongs to another cluster. The
         controllers are told what `disk` and `problems` return. The latter returns the same object until it changes.
         `fill_heartbeat` adds what elections need to each heartbeat, and is told if that is the first one of its stream.
         """
@@ -190,7 +192,7 @@ class BrokerLifecycle:
         return cluster_id
 
     def ready_to_unfence(self) -> None:
-        """Call this when the broker can serve clients: from then on its heartbeats ask to be unfenced."""
+        """Lets the heartbeats ask to be unfenced. Call this when the broker can serve clients."""
         self._ready_to_unfence = True
         self._wake.set()
 
@@ -199,7 +201,7 @@ class BrokerLifecycle:
         self._wake.set()
 
     def metadata_applied(self, image: MetadataImage) -> None:
-        """Call this when the broker has applied a metadata image."""
+        """Notes that the broker has applied a metadata image."""
         before, self._image = self._image, image
         if self._registration is None or self._broker_epoch is None:
             return
@@ -221,7 +223,7 @@ class BrokerLifecycle:
         return await self._wait_until(lambda: self._state is BrokerState.RUNNING, timeout_ms)
 
     async def controlled_shutdown(self, timeout_ms: int) -> bool:
-        """Has the controller move this broker's leaderships to other brokers. Keep serving until then (rule 26).
+        """Asks the controller to move this broker's leaderships to other brokers. Keep serving until then (rule 26).
 
         Returns False if not all of them could be moved in time, or if no controller answers any more.
         """
@@ -256,7 +258,7 @@ class BrokerLifecycle:
         self._enter(BrokerState.NOT_RUNNING)
 
     async def _run(self) -> None:
-        """The outermost loop of the heartbeat task: runs one session after another."""
+        """Runs one session after another, as the outermost loop of the heartbeat task."""
         try:
             while True:
                 active = await self._client.active()

@@ -56,7 +56,7 @@ class MetadataFollower:
         before_image: Callable[[MetadataImage, MetadataPosition], None] = lambda _image, _position: None,
         are_logs_ahead: Callable[[MetadataImage], bool] = lambda _: False,
     ) -> None:
-        """`on_image(old, new)` applies a change, and `before_image` is called before that.
+        """Creates the follower. `on_image(old, new)` applies a change, and `before_image` is called before that.
 
         `are_logs_ahead` tells whether the broker's logs have leader epochs that an image lacks.
 
@@ -83,7 +83,7 @@ class MetadataFollower:
         self._task: asyncio.Task[None] | None = None
 
     def add_listener(self, listener: Callable[[MetadataImage], None]) -> None:
-        """Has `listener(image)` called each time the broker has applied an image."""
+        """Registers `listener(image)`, which is called each time the broker has applied an image."""
         self._listeners.append(listener)
 
     async def start(self, act_from: int = 0) -> None:
@@ -131,7 +131,7 @@ class MetadataFollower:
                 listener(new)
 
     def _is_refused(self, image: MetadataImage) -> bool:
-        """True from an image that is older than the logs, until `klamm recover` has begun another history."""
+        """Returns True once an image was older than the logs, until `klamm recover` has begun another history."""
         seen = self._client.seen
         if seen.logs_are_ahead:
             return True

@@ -60,10 +60,10 @@ class MetadataStore:
 
     def leave_out(self, folder: str) -> None:
         """Writes no more to a directory that has failed."""
-        self._folders = tuple(each for each in self._folders if each != folder)
+        self._folders = tuple(other for other in self._folders if other != folder)
 
     def note(self, image: MetadataImage, position: MetadataPosition) -> None:
-        """Call this before the broker acts on an image."""
+        """Notes a new image and its position. Call this before the broker acts on the image."""
         before = self._image
         settings_offset = self._position.settings_offset if _has_same_settings(before, image) else image.end_offset
         self._image, self._position = image, MetadataPosition(settings_offset=settings_offset)
@@ -154,30 +154,30 @@ class MetadataStore:
 
 
 def read_position(file_system: FileSystem, folder: str) -> MetadataPosition | None:
-    """How far the broker of this folder has seen the metadata; None if neither file can tell."""
+    """Returns how far the broker of this folder has seen the metadata; None if neither file can tell."""
     copy = read_copy(file_system, folder)
-    found = (_read(file_system, f"{folder}/{POSITION_FILE}", MetadataPosition), copy and copy.position)
-    return max(filter(None, found), key=lambda position: position.end_offset, default=None)
+    positions = (_read(file_system, f"{folder}/{POSITION_FILE}", MetadataPosition), copy and copy.position)
+    return max(filter(None, positions), key=lambda position: position.end_offset, default=None)
 
 
 def read_copy(file_system: FileSystem, folder: str) -> MetadataCopy | None:
-    """The copy of the metadata in this folder; None if it is missing or damaged."""
+    """Returns the copy of the metadata in this folder; None if it is missing or damaged."""
     return _read(file_system, f"{folder}/{COPY_FILE}", MetadataCopy)
 
 
 def read_newest_copy(file_system: FileSystem, folders: Iterable[str]) -> MetadataCopy | None:
-    """The newest copy of the metadata in these folders; None if all are missing or damaged."""
+    """Returns the newest copy of the metadata in these folders; None if all are missing or damaged."""
     copies = filter(None, (read_copy(file_system, folder) for folder in folders))
     return max(copies, key=lambda copy: copy.position.end_offset, default=None)
 
 
 def read_replicas(file_system: FileSystem, folders: Iterable[str], broker_id: int) -> set[TopicIdPartition] | None:
-    """The replicas that a broker had according to the newest copy in these folders; None if there is no copy."""
+    """Returns the replicas that a broker had according to the newest copy in these folders; None if there is no copy."""
     copy = read_newest_copy(file_system, folders)
     if copy is None:
         return None
     own = (record.partition for record in copy.records if broker_id in record.partition.replicas)
-    return {TopicIdPartition(topic_id_of(each.topic_id), each.partition) for each in own}
+    return {TopicIdPartition(topic_id_of(replica.topic_id), replica.partition) for replica in own}
 
 
 def _has_same_settings(before: MetadataImage, after: MetadataImage) -> bool:

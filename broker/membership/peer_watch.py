@@ -33,7 +33,7 @@ class PeerWatch:
         unconnected_leaders: Callable[[], Iterable[BrokerId]],
         probe: Callable[[Endpoint], Awaitable[object | None]],
     ) -> None:
-        """`probe` returns None if the broker at an address does not answer."""
+        """Creates the watch. `probe` returns None if the broker at an address does not answer."""
         self._broker_id = broker_id
         self._image = image
         self._unconnected_leaders = unconnected_leaders
@@ -51,9 +51,13 @@ class PeerWatch:
         while True:
             await asyncio.sleep(LOOK_S)
             image = self._image()
-            looks = {each: looks.get(each, 0) + 1 for each in self._unconnected_leaders() if image.is_active(each)}
-            suspects = {each for each, count in looks.items() if count >= LOOKS_BEFORE_PROBING}
-            suspects.update(each for each in self._unreachable() if image.is_active(each))
+            looks = {
+                broker_id: looks.get(broker_id, 0) + 1
+                for broker_id in self._unconnected_leaders()
+                if image.is_active(broker_id)
+            }
+            suspects = {broker_id for broker_id, count in looks.items() if count >= LOOKS_BEFORE_PROBING}
+            suspects.update(broker_id for broker_id in self._unreachable() if image.is_active(broker_id))
             before = self._unreachable()
             self._answered = await self._probe_all(image, suspects) if suspects else {}
             if self._unreachable() != before:

@@ -40,7 +40,7 @@ class ProducerIds:
         self._lock = asyncio.Lock()  # only one request for a block at a time, however many clients wait
 
     async def next_id(self) -> ProducerId:
-        """An id that no other producer has.
+        """Returns an id that no other producer has.
 
         :raises KafkaError: no new block could be allocated.
         """
@@ -51,7 +51,9 @@ class ProducerIds:
             return ProducerId(self._next - 1)
 
     async def init(self, producer_id: int, producer_epoch: int) -> tuple[ProducerId, ProducerEpoch]:
-        """The id and epoch for a producer: a new id with epoch 0, or its current id with the next epoch (KIP-360)."""
+        """Returns the id and epoch for a producer: a new id with epoch 0, or its current id with the next epoch
+        (KIP-360).
+        """
         if producer_id >= 0 and 0 <= producer_epoch < PRODUCER_EPOCH_MAX:
             return ProducerId(producer_id), ProducerEpoch(producer_epoch + 1)
         return await self.next_id(), ProducerEpoch(0)

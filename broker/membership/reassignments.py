@@ -11,7 +11,7 @@ from ...proto import broker_pb2
 def list_reassignments(
     image: MetadataImage, wanted: Iterable[tuple[str, int]] | None
 ) -> list[broker_pb2.OngoingReassignment]:
-    """The ongoing reassignments (KIP-455) of the `wanted` partitions, or of all if that is None."""
+    """Returns the ongoing reassignments (KIP-455) of the `wanted` partitions, or of all if that is None."""
     chosen = None if wanted is None else set(wanted)
     return [
         broker_pb2.OngoingReassignment(

@@ -26,7 +26,10 @@ class Registration:
     worker_of: BrokerId | None = None
 
     def command(self, previous: BrokerEpoch | None, killed: BrokerEpoch | None) -> Command:
-        """The command that registers the broker. See `BrokerLifecycle.start` for the epochs `previous` and `killed`."""
+        """Returns the command that registers the broker.
+
+        See `BrokerLifecycle.start` for the epochs `previous` and `killed`.
+        """
         return Command(
             register_broker=RegisterBrokerCommand(
                 broker_id=self.broker_id,

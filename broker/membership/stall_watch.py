@@ -43,7 +43,10 @@ class StallWatch:
         *,
         grace_ms: int,
     ) -> None:
-        """Both functions are called from the thread. `controllers` returns addresses. A grace of 0 needs no thread."""
+        """Creates the watch.
+
+        Both functions are called from the thread. `controllers` returns addresses. A grace of 0 needs no thread.
+        """
         self._broker_id = broker_id
         self._last_heartbeat = last_heartbeat
         self._controllers = controllers
@@ -79,7 +82,7 @@ class StallWatch:
                 self._pause(last)
 
     def _is_late(self, last: SentHeartbeat) -> bool:
-        """True if the heartbeat after this one is late, and the grace has not run out."""
+        """Returns True if the heartbeat after this one is late, and the grace has not run out."""
         silent_ms = self._clock.monotonic_ms() - last.sent_ms
         return last is self._last_heartbeat() and last.interval_ms * _LATE_INTERVALS <= silent_ms < self._grace_ms
 

@@ -58,7 +58,9 @@ class BrokerMetrics:
         per_partition: bool,
         security: Callable[[], Iterator[Family]],
     ) -> None:
-        """`connections` are those of Kafka clients, by listener. Without `per_partition`, there is no sample for single
+        """Stores the sources of the metrics.
+
+        `connections` are those of Kafka clients, by listener. Without `per_partition`, there is no sample for single
         partitions and groups.
         """
         self._lifecycle = lifecycle
@@ -165,7 +167,7 @@ class BrokerMetrics:
         yield gauge(
             "kafka_log_logmanager_offlinelogdirectorycount",
             "Log directories that take no more records, because their disks are full or have failed.",
-            sum(each.value for each in offline),
+            sum(sample.value for sample in offline),
         )
         if log_dirs.has_several:
             yield gauge("kafka_log_logmanager_logdirectoryoffline", "1 if this one is among them.", *offline)
@@ -177,11 +179,13 @@ class BrokerMetrics:
             yield gauge("klamm_disk_total_bytes", "Size of each disk of log.dirs.", *total)
 
     def _requests(self) -> Iterator[Family]:
-        times = [(label("request", _camel_case(name)), each) for name, each in tuple(self._request_times.items())]
+        times = [
+            (label("request", _camel_case(name)), histogram) for name, histogram in tuple(self._request_times.items())
+        ]
         yield counter(
             "kafka_network_requestmetrics_requests_total",
             "Requests of Kafka clients; over gRPC, Publish, Read, and the joins and acknowledgements of TakeJobs.",
-            *(Sample(each.count, request) for request, each in times),
+            *(Sample(histogram.count, request) for request, histogram in times),
         )
         yield gauge(
             "kafka_network_requestmetrics_totaltimems",
@@ -189,15 +193,15 @@ class BrokerMetrics:
             "any period.",
             *(
                 Sample(value, f'{request},quantile="{quantile:.{3 if quantile > 0.99 else 2}f}"')
-                for request, each in times
-                for quantile, value in zip(QUANTILES, each.quantiles_ms(QUANTILES), strict=True)
+                for request, histogram in times
+                for quantile, value in zip(QUANTILES, histogram.quantiles_ms(QUANTILES), strict=True)
             ),
         )
         yield Family(
             "klamm_request_seconds",
             Kind.HISTOGRAM,
             "How long requests of Kafka clients took, with the time in which they waited for records or replicas.",
-            (sample for request, each in times for sample in each.samples(request)),
+            (sample for request, histogram in times for sample in histogram.samples(request)),
         )
 
     def _end_offset_of(self, name: TopicPartition) -> Offset | None:
@@ -208,12 +212,15 @@ class BrokerMetrics:
 
 
 def _camel_case(name: str) -> str:
-    """Kafka's name of an API."""
+    """Returns Kafka's name of an API."""
     return "".join(word.capitalize() for word in name.split("_"))
 
 
 def security_families(listeners: Sequence[str], logins: LoginCounts, authorizer: Authorizer) -> Iterator[Family]:
-    """`listeners` are the names of those with logins. A broker without security has none of these metrics."""
+    """Yields the security metrics.
+
+    `listeners` are the names of those with logins. A broker without security has none of these metrics.
+    """
 
     def samples(counts: Counter[str]) -> Iterator[Sample]:
         return (Sample(counts[name], f'{label("listener", name)},networkProcessor="0"') for name in listeners)

@@ -28,7 +28,7 @@ _STATES: Final = {
 
 
 def group_families(groups: GroupCoordinator, end_offset_of: EndOffsetOf) -> Iterator[Family]:
-    """A sample for each group, and for each partition of which it has committed an offset."""
+    """Yields metrics with a sample for each group, and for each partition of which it has committed an offset."""
     states = Counter(group.state for group in groups.groups())
     prefix = "kafka_coordinator_group_groupmetadatamanager_numgroups"
     yield gauge(prefix, "Groups that this broker coordinates.", states.total())

@@ -69,15 +69,15 @@ def _is_under_replicated(partition: Partition, leader: LeaderReplica) -> bool:
 
 
 def partition_families(partitions: Partitions) -> Iterator[Family]:
-    """A sample for each partition."""
+    """Yields metrics with a sample for each partition."""
     for name, documentation, of_leader in _OF_LEADERS:
         yield Family(name, Kind.GAUGE, documentation, _of_leaders(partitions, of_leader))
     for name, documentation, of_replica in _OF_REPLICAS:
         yield Family(name, Kind.GAUGE, documentation, _of_replicas(partitions, of_replica))
     scheduled: Counter[str] = Counter()
-    for each in tuple(partitions.by_key.values()):
-        if each.leader is not None and (topic := target_of(partitions.image, each.topic)) is not None:
-            scheduled[topic] += max(0, each.last_stable_offset - each.log.log_start_offset)
+    for partition in tuple(partitions.by_key.values()):
+        if partition.leader is not None and (topic := target_of(partitions.image, partition.topic)) is not None:
+            scheduled[topic] += max(0, partition.last_stable_offset - partition.log.log_start_offset)
     samples = (Sample(count, label("topic", topic)) for topic, count in scheduled.items())
     yield Family("klamm_scheduled_records", Kind.GAUGE, "Delayed records that have not arrived yet.", samples)
 
@@ -95,7 +95,7 @@ def _of_replicas(partitions: Partitions, value: Callable[[Partition], int]) -> I
 
 
 def labels_of(topic: str, partition: int) -> str:
-    """Topic names need no escapes."""
+    """Returns the labels of a partition. Topic names need no escapes."""
     return f'topic="{topic}",partition="{partition}"'
 
 
@@ -145,7 +145,7 @@ _TRAFFIC: Final = (
 
 
 def traffic_families(partitions: Partitions) -> Iterator[Family]:
-    """A sample for each topic, and one without a label for all."""
+    """Yields traffic metrics with a sample for each topic, and one without a label for the total."""
     total = partitions.traffic.total()
     for name, attribute, documentation in _TRAFFIC:
         yield Family(

@@ -26,7 +26,10 @@ class RemoteOffsets:
         self._refreshing: asyncio.Task[None] | None = None
 
     def get(self, partition: TopicPartition) -> Offset | None:
-        """What the leader has told, or None if it was not asked yet. The next refresh asks it."""
+        """Returns the offset that the leader has reported, or None if it was not asked yet.
+
+        The next refresh asks it.
+        """
         self._wanted.add(partition)
         return self._known.get(partition)
 

@@ -86,7 +86,9 @@ class QueueMetrics:
 
     def _begin_refresh(self) -> dict[str, int]:
         """Begins to ask the leaders, unless that is under way. Returns the number of members of each group."""
-        members = {each.group_id: each.member_count for each in self._groups.groups() if each.type is GroupType.SHARE}
+        members = {
+            group.group_id: group.member_count for group in self._groups.groups() if group.type is GroupType.SHARE
+        }
         self._known = {group_id: self._known[group_id] for group_id in members if group_id in self._known}
         if self._refreshing is None or self._refreshing.done():
             self._refreshing = asyncio.create_task(self._refresh(list(members)), name="queue-metrics")
@@ -117,8 +119,8 @@ class QueueMetrics:
             Kind.GAUGE,
             "The lag of the share group, by the state of its records.",
             (
-                Sample(getattr(it, field), f"{labels},{label('state', state)}")
-                for labels, it in rows
+                Sample(getattr(progress, field), f"{labels},{label('state', state)}")
+                for labels, progress in rows
                 for state, field in _STATES.items()
             ),
         )
@@ -149,11 +151,15 @@ class QueueMetrics:
         async def ask_some() -> None:
             for group_id in waiting:
                 described = await self._groups.share_offsets.describe(group_id, None)
-                found = {(group_id, it.topic, it.partition): it.progress for it in described.partitions if it.progress}
-                self._known[group_id] = {
-                    f"{label('group', group_id)},{labels_of(*key[1:])}": progress for key, progress in found.items()
+                progress = {
+                    (group_id, share.topic, share.partition): share.progress
+                    for share in described.partitions
+                    if share.progress
                 }
-                seen.update(found)
+                self._known[group_id] = {
+                    f"{label('group', group_id)},{labels_of(*key[1:])}": progress for key, progress in progress.items()
+                }
+                seen.update(progress)
 
         await asyncio.gather(*(ask_some() for _ in range(_GROUPS_AT_ONCE)))
         self._report(seen, asyncio.get_running_loop().time())
@@ -170,6 +176,8 @@ class QueueMetrics:
                 texts = retention_warnings(key[0][:100], progress.deleted, is_expiring=progress.is_expiring)
                 notices.setdefault(key[1:], []).extend(texts)
         kind = ProblemKind.JOBS_EXPIRE
-        self._problems.clear_where(lambda it: it.kind == kind and (it.topic, it.partition) not in notices)
+        self._problems.clear_where(
+            lambda problem: problem.kind == kind and (problem.topic, problem.partition) not in notices
+        )
         for (topic, partition), texts in notices.items():
             self._problems.report(topic, partition, kind, " ".join(texts))

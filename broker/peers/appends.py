@@ -72,7 +72,7 @@ class Appends:
         self._producers: OrderedDict[TopicIdPartition, _Producers] = OrderedDict()  # least recently used first
 
     async def append(self, partition: TopicIdPartition, batch: Buffer, timeout_ms: int, *, flush: bool = False) -> int:
-        """See `Forwarder.append`."""
+        """Appends records as `Forwarder.append` describes."""
         producers = self._producers.get(partition) or self._producers.setdefault(partition, _Producers())
         self._producers.move_to_end(partition)
         if len(self._producers) > _PARTITIONS_MAX:
@@ -89,7 +89,10 @@ class Appends:
                 raise
 
     async def _repeat(self, append: _Append, idle: list[_Producer]) -> int:
-        """A producer whose batch may still be under way is never used again."""
+        """Attempts an append, with retries, and returns its base offset.
+
+        A producer whose batch may still be under way is never used again.
+        """
         producer = idle.pop() if idle else None
         while True:
             try:

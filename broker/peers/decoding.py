@@ -51,7 +51,10 @@ class IndexedBatch:
         return _ENTRY_BYTES + len(self._data) + 2 * self._starts.itemsize * len(self._starts)
 
     async def index(self) -> None:
-        """:raises CorruptRecordError: the bytes are not what the header says."""
+        """Builds the index of the records.
+
+        :raises CorruptRecordError: the bytes are not what the header says.
+        """
         time_slice, last = TimeSlice(), -1
         for number, (start, _, delta, _, _) in enumerate(scan_records(self._data, self._header.record_count), 1):
             if not last < delta <= self._header.last_offset_delta:
@@ -62,7 +65,7 @@ class IndexedBatch:
                 await time_slice.pause()
 
     def places(self, first_offset: int, last_offset: int) -> range:
-        """The indexes of the records between these offsets, including both."""
+        """Returns the indexes of the records between these offsets, including both."""
         base = self._header.base_offset
         return range(bisect_left(self._deltas, first_offset - base), bisect_left(self._deltas, last_offset - base + 1))
 
@@ -70,7 +73,7 @@ class IndexedBatch:
         return self._header.base_offset + self._deltas[place]
 
     def size_at(self, place: int) -> int:
-        """About how many bytes the record has as a message, without the name of its topic."""
+        """Returns about how many bytes the record has as a message, without the name of its topic."""
         end = self._starts[place + 1] if place + 1 < len(self._starts) else len(self._data)
         return end - self._starts[place]
 
@@ -130,7 +133,7 @@ class BatchCache:
     async def get(
         self, topic: str, partition: int, data: Buffer, position: int, header: RecordBatchHeader
     ) -> IndexedBatch:
-        """The batch at `position`. If it cannot be decoded, it has a `problem` and no records."""
+        """Returns the batch at `position`. If it cannot be decoded, it has a `problem` and no records."""
         key = topic, partition, header.base_offset, header.crc
         if key not in self._batches:
             batch = bytes(data[position : position + header.size_bytes])
@@ -164,13 +167,13 @@ class BatchCache:
 
 
 async def uncompressed_records(batch: bytes, header: RecordBatchHeader) -> bytes:
-    """Like `records_of`, in a thread if that takes long."""
+    """Returns the records like `records_of`, but works in a thread if that takes long."""
     records = _small_records(batch, header) if header.compression else records_of(batch, header)
     return await in_thread(lambda: records_of(batch, header)) if records is None else records
 
 
 def _small_records(batch: bytes, header: RecordBatchHeader) -> bytes | None:
-    """The uncompressed records, if decompressing them is quick."""
+    """Returns the uncompressed records, if decompressing them is quick."""
     if len(batch) > IN_LINE_BYTES_MAX:
         return None
     try:

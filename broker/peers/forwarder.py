@@ -76,7 +76,7 @@ class Forwarder:
     async def read(
         self, request: ReadRequest, max_bytes: int, timeout_ms: int, record_bytes_max: int = 0
     ) -> ReadResponse:
-        """The records that are there now, and at least one if there is any. `max_records` must be set.
+        """Returns the records that are there now, and at least one if there is any. `max_records` must be set.
 
         :raises TooLargeError: the first record has more than `record_bytes_max`, unless that is 0.
         :raises KafkaError: the partition does not exist, the offset is out of range or its batch cannot be decoded, or

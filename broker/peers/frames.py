@@ -47,7 +47,7 @@ class FrameWriter:
 
 
 def frames_of(messages: Iterable[bytes]) -> Iterator[ForwardingFrame]:
-    """The frames that carry these messages."""
+    """Yields the frames that carry these messages."""
     gathered: list[bytes] = []
     size_bytes = 0
     for message in messages:
@@ -65,7 +65,7 @@ def frames_of(messages: Iterable[bytes]) -> Iterator[ForwardingFrame]:
 
 
 async def read_messages(stream: Any) -> AsyncGenerator[bytes, None]:
-    """The messages of a stream, until it ends.
+    """Yields the messages of a stream, until it ends.
 
     :raises NetworkError: one is larger than any broker sends.
     """

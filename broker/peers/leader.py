@@ -75,10 +75,10 @@ class LeaderRequests:
 
     async def _look_up(self, asked: ReadRequest) -> int:
         partition = TopicPartition(asked.topic, asked.partition)
-        found = await self._replicas.list_offset(partition, asked.offset, None, asked.read_committed)
-        if found.error:
-            raise error_for(found.error, found.message)
-        return found.offset or 0
+        outcome = await self._replicas.list_offset(partition, asked.offset, None, asked.read_committed)
+        if outcome.error:
+            raise error_for(outcome.error, outcome.message)
+        return outcome.offset or 0
 
     async def _fetch(self, fetch: Fetch) -> FetchOutcome:
         reader = self._replicas.reader

@@ -27,7 +27,7 @@ class Link(Protocol):
     """A connection to one broker. The state that it keeps for this broker (`Held`) lasts as long as the link."""
 
     async def exchange(self, request: ForwardedRequest) -> ForwardedResponse:
-        """Cancelling it cancels the work, if that has not ended.
+        """Sends a request and returns its response. Cancelling the call cancels any unfinished work.
 
         :raises NetworkError: the outcome is unknown.
         """
@@ -140,7 +140,7 @@ class Links:
         self._is_closed = False
 
     def to(self, broker_id: BrokerId) -> Link:
-        """A link that has not ended.
+        """Returns an open link to a broker.
 
         :raises NetworkError: the broker is not registered, or this one stops.
         """

@@ -63,14 +63,20 @@ class Routing:
         self.timeouts: Final = GrowingTimeouts()
 
     def topic_of(self, partition: TopicIdPartition) -> TopicImage:
-        """:raises UnknownTopicOrPartitionError: the topic was deleted, or never had this partition."""
+        """Returns the topic of a partition.
+
+        :raises UnknownTopicOrPartitionError: the topic was deleted, or never had this partition.
+        """
         topic = self._image().topic_by_id(partition.topic_id)
         if topic is None:
             raise UnknownTopicOrPartitionError("the topic was deleted")
         return self.topic_with(topic.name, partition.partition)
 
     def topic_with(self, name: str, partition: int) -> TopicImage:
-        """:raises UnknownTopicOrPartitionError: there is no such topic, or it lacks the partition."""
+        """Returns the topic with this name, which must have the partition.
+
+        :raises UnknownTopicOrPartitionError: there is no such topic, or it lacks the partition.
+        """
         topic = self._image().topics.get(name)
         if topic is None:
             raise UnknownTopicOrPartitionError(f"there is no topic {name}")
@@ -80,7 +86,10 @@ class Routing:
         return topic
 
     def to_leader(self, topic: str, partition: int) -> Link:
-        """:raises KafkaError: the partition does not exist, or has no leader that could be reached."""
+        """Returns a link to the leader of a partition.
+
+        :raises KafkaError: the partition does not exist, or has no leader that could be reached.
+        """
         leader = self.topic_with(topic, partition).partitions[partition].leader
         if leader is None:
             raise LeaderNotAvailableError(f"{topic}-{partition} has no leader at the moment")

@@ -81,8 +81,8 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
             try:
                 await end_tasks(*ends, *in_flight.values())
             finally:
-                for each in held.values():
-                    each.close()
+                for holding in held.values():
+                    holding.close()
 
     async def _read(
         self, context: Context, writer: FrameWriter, held: Held, in_flight: dict[int, asyncio.Task[None]]

@@ -55,27 +55,30 @@ class AbsentReplicas:
         return key in self._keys
 
     def are_being_reported_lost(self) -> bool:
-        """True until the controllers have noted the loss of all logs that the operator has declared lost."""
+        """Returns True until the controllers have noted the loss of all logs that the operator has declared lost."""
         return self.are_lost and not all(map(self._log_dirs.may_have_failed, self._keys))
 
     def find(self, local: BrokerDelta, image: MetadataImage) -> None:
-        """Call this with the first metadata of a process or of a history, before the replicas get their roles."""
+        """Finds the replicas whose logs may be on a missing disk.
+
+        Call this with the first metadata of a process or of a history, before the replicas get their roles.
+        """
         if not self._log_dirs.missing:
             return
         logs, self._found_at = self._log_dirs.logs, image.end_offset
-        for each in (*local.to_lead, *local.to_follow):
+        for replica in (*local.to_lead, *local.to_follow):
             with suppress(KafkaStorageError):  # then it is absent
-                correct_topic_id(self._log_dirs, each, image, self._broker_id)
-            key = logs.key_of(TopicPartition(each.topic.name, each.partition.partition))
-            if key != each.topic_id_partition or key in self._log_dirs.outdated:
-                self._keys.add(each.topic_id_partition)
+                correct_topic_id(self._log_dirs, replica, image, self._broker_id)
+            key = logs.key_of(TopicPartition(replica.topic.name, replica.partition.partition))
+            if key != replica.topic_id_partition or key in self._log_dirs.outdated:
+                self._keys.add(replica.topic_id_partition)
         if self._keys:
             logger.warning("replicas_absent count=%d missing=%s", len(self._keys), ",".join(self._log_dirs.missing))
         else:
             self._log_dirs.forget_missing()
 
     def release(self, key: TopicIdPartition) -> None:
-        """The replica was removed, or may begin with an empty log."""
+        """Stops treating a replica as absent, because it was removed or may begin with an empty log."""
         if key in self._keys:
             self._keys.remove(key)
             note_replaced(self._log_dirs.working, key, self._found_at)
@@ -83,7 +86,10 @@ class AbsentReplicas:
                 self._log_dirs.forget_missing()
 
     def holds_back(self, local: LocalPartition) -> bool:
-        """Call this with each state of an absent replica. Returns False if it may get a log now."""
+        """Returns True if the replica must not get a log yet.
+
+        Call this with each state of an absent replica. Returns False if it may get a log now.
+        """
         key, partition, broker_id = local.topic_id_partition, local.partition, self._broker_id
         has_failed = self._log_dirs.may_have_failed(key)
         if not has_failed and _may_begin_empty(partition, broker_id):

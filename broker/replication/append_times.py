@@ -24,12 +24,12 @@ class AppendTimes:
         self.next_ms = 0  # an append before this time needs no note
 
     def note(self, wall_ms: int, offset: int) -> None:
-        """A batch that begins at this offset was appended now."""
+        """Notes that a batch which begins at this offset was appended now."""
         self._notes.extend((wall_ms, offset))
         del self._notes[: -2 * _NOTES_MAX]
         self.next_ms = wall_ms + _INTERVAL_MS
 
     def first_offset_since(self, wall_ms: int) -> int | None:
-        """The first offset that is known to have been appended after this time; None if there is none."""
+        """Returns the first offset that is known to have been appended after this time; None if there is none."""
         notes = zip(self._notes[::2], self._notes[1::2], strict=True)
         return next((offset for noted_ms, offset in notes if noted_ms > wall_ms), None)

@@ -44,7 +44,7 @@ class ClientWorkarounds:
         self.active = bool(self._refused_batches)
 
     def before_append(self, request: PartitionProduce, partition: Partition, now_ms: int) -> ProduceOutcome | None:
-        """The refusal of a batch that overtook a refused one, or None if it may be appended."""
+        """Returns the refusal of a batch that overtook a refused one, or None if it may be appended."""
         if len(request.records) < HEADER_SIZE:
             return None
         header, states = parse_header(request.records), partition.log.producer_states
@@ -61,7 +61,9 @@ class ClientWorkarounds:
     def out_of_order(
         self, request: PartitionProduce, partition: Partition, leader: LeaderReplica, error: KafkaError, now_ms: int
     ) -> ProduceOutcome | None:
-        """The answer to a batch whose sequence leaves a gap. None: append it again, its sequence will now be accepted.
+        """Returns the answer to a batch whose sequence leaves a gap.
+
+        None: append it again, its sequence will now be accepted.
 
         The first leader of a partition has received all earlier batches. Under a later leader, the missing ones may
         still be in flight.

@@ -44,7 +44,7 @@ class Conflicts:
         broker_epoch: Callable[[], BrokerEpoch],
         random: Random,
     ) -> None:
-        """`fetch` has a follower ask its leader again."""
+        """Sets up the handling of conflicts. `fetch` makes a follower ask its leader again."""
         self._folders = folders
         self._problems = problems
         self._fetch = fetch
@@ -69,16 +69,19 @@ class Conflicts:
         self._wake.set()
 
     def watch(self, guard: ReplicaGuard) -> None:
-        """Has this follower ask again now and then, for as long as it objects to its leader's log start."""
+        """Makes this follower ask again now and then, for as long as it objects to its leader's log start."""
         self._watched[guard] = None
 
     def folders_changed(self) -> None:
-        """A whole log was set aside, or the notices of a replica were cleared together with its problems."""
+        """Schedules a renewal of the notices.
+
+        Call this when a whole log was set aside, or the notices of a replica were cleared together with its problems.
+        """
         self._notices_are_stale = True
         self._wake.set()
 
     def replica_removed(self, topic_partition: TopicPartition) -> None:
-        """What a replica has set aside outlasts it."""
+        """Renews the notice of a removed replica, because the records that it has set aside outlast it."""
         if topic_partition in self._noticed:
             self.folders_changed()
 
@@ -162,15 +165,18 @@ class Conflicts:
             self.folders_changed()
 
     async def _renew_notices(self) -> None:
-        """A precaution is not worth a lasting notice: any failover after a restart may leave one."""
+        """Renews the notices about records that were set aside.
+
+        A precaution is not worth a lasting notice: any failover after a restart may leave one.
+        """
         try:
             entries = await self._folders.entries()
-            if any(each.reason is SetAsideReason.PRECAUTION for each in entries):
+            if any(entry.reason is SetAsideReason.PRECAUTION for entry in entries):
                 await self._folders.trim()
         except KafkaStorageError as error:
             logger.error("set_aside_not_listed error=%s", error)
             return
-        newest = {each.topic_partition: each for each in entries if each.reason is not SetAsideReason.PRECAUTION}
+        newest = {entry.topic_partition: entry for entry in entries if entry.reason is not SetAsideReason.PRECAUTION}
         for name in sorted(self._noticed - newest.keys()):
             self._problems.clear(*name, ProblemKind.SET_ASIDE)
         self._noticed = set(newest)

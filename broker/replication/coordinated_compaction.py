@@ -121,7 +121,7 @@ class CoordinatedCompaction:
             self.stop_recopying()
 
     def removable_below(self) -> int:
-        """The offset up to which all replicas are known to be compacted."""
+        """Returns the offset up to which all replicas are known to be compacted."""
         leader = self._partition.leader
         if leader is None:
             return self._removable_below
@@ -131,7 +131,10 @@ class CoordinatedCompaction:
     # --- the leader ------------------------------------------------------------------------------------------
 
     def began_to_lead(self) -> None:
-        """An unclean election may have chosen a log that was still being copied. :raises KafkaStorageError"""
+        """Limits the removal marks to the end of the new leader's log.
+
+        An unclean election may have chosen a log that was still being copied. :raises KafkaStorageError
+        """
         log = self._partition.log
         try:
             log.state.limit_removal_marks(log.log_end_offset)
@@ -139,7 +142,10 @@ class CoordinatedCompaction:
             raise log.storage.error("cannot write the removal marks", error) from error
 
     def follower_reported(self, broker_id: BrokerId, clean_below: int, *, is_recopying: bool = False) -> None:
-        """The latest word counts, even if it is lower: the follower may have lost its log."""
+        """Notes how far a follower has compacted its log.
+
+        The latest report counts, even if it is lower: the follower may have lost its log.
+        """
         if not is_recopying and broker_id in self._reads:
             self._reads.pop(broker_id).cancel()
         if self._clean_below.get(broker_id, 0) != clean_below:
@@ -168,7 +174,7 @@ class CoordinatedCompaction:
         data.has_damage = bool(self._partition.log.damage)
 
     def _has_read_log(self, follower: BrokerId) -> bool:
-        """True if this log was read since the follower began to ask. The first call starts that."""
+        """Returns True if this log was read since the follower began to ask. The first call starts that."""
         read = self._reads.get(follower)
         if read is None and (read := self._partition.host.log_reads.start(self._partition.log)) is not None:
             self._reads[follower] = read
@@ -177,7 +183,7 @@ class CoordinatedCompaction:
     def _laggards(self) -> list[BrokerId]:
         leader = self._partition.leader
         followers = [] if leader is None else sorted(leader.state.followers)
-        return [each for each in followers if self._clean_below.get(each, 0) < self._withheld_below]
+        return [broker_id for broker_id in followers if self._clean_below.get(broker_id, 0) < self._withheld_below]
 
     def _cleaned(self, withheld_below: int) -> None:
         partition, leader = self._partition, self._partition.leader
@@ -193,7 +199,7 @@ class CoordinatedCompaction:
         self._held_at, self._held_count = held_at, self._held_count + 1 if held_at == self._held_at else 1
         if self._held_count >= _COMPACTIONS_MAX or not leader.state.isr.committed.issuperset(laggards):
             logger.warning("compaction_waits partition=%s for=%s from=%d", partition, laggards, held_at)
-            message = _WAITS.format(brokers=", ".join(f"broker {each}" for each in laggards))
+            message = _WAITS.format(brokers=", ".join(f"broker {broker_id}" for broker_id in laggards))
             topic, number = partition.log.topic_partition
             partition.host.problems.report(topic, number, ProblemKind.COMPACTION_WAITS, message, first_offset=held_at)
 
@@ -210,7 +216,7 @@ class CoordinatedCompaction:
         return self.recopy_reason is not None and log.state.copied_clean_below <= log.log_end_offset
 
     def is_concerned(self, data: ReplicaPartitionData) -> bool:
-        """True if `check` is needed although the topic is not compacted: it has been."""
+        """Returns True if `check` is needed although the topic is not compacted: it has been."""
         return self._partition.log.state.has_gaps or data.offset_gaps or self.recopy_reason is not None
 
     def check(self, action: AppendRecords, data: ReplicaPartitionData) -> Action:
@@ -258,7 +264,9 @@ class CoordinatedCompaction:
         return StartOverAt(Offset(data.log_start_offset))
 
     def settle_presumed_log(self, *, is_elected: bool, leads: bool) -> None:
-        """Call this when the partition has a leader. Only an election takes such a log into the ISR.
+        """Confirms a doubtful log, or has it copied again.
+
+        Call this when the partition has a leader. Only an election takes such a log into the ISR.
 
         That says nothing about old segments. A leader keeps that mark: see `Repairs.replace_old_segments`.
         """
@@ -285,14 +293,14 @@ class CoordinatedCompaction:
             partition.host.problems.report(*log.topic_partition, ProblemKind.LOG_OUTDATED, message)
 
     def stop_recopying(self) -> None:
-        """The log is empty now, or must be checked again."""
+        """Ends the recopying, because the log is empty now or must be checked again."""
         if self.recopy_reason is not None:
             self.recopy_reason, self._checked_below = None, 0
             self._partition.host.problems.clear(*self._partition.log.topic_partition, ProblemKind.LOG_OUTDATED)
 
 
 def _crc_before(log: PartitionLog, end_offset: Offset) -> int | None:
-    """The checksum of the last batch with data below this offset; None if it is deleted or cannot be read.
+    """Returns the checksum of the last batch with data below this offset; None if it is deleted or cannot be read.
 
     A marker would prove nothing: a transaction writes the same one to all of its partitions.
     """

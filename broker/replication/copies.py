@@ -56,10 +56,10 @@ async def append_copy(
     :raises KafkaError: after an error that is retriable, the batches may have been appended
     """
     name = request.topic_partition
-    found = replicas.partitions.leading(name.topic, request.topic_id, name.partition, None)
-    if isinstance(found, ErrorCode):
-        raise error_for(found)
-    partition, leader = found
+    leading = replicas.partitions.leading(name.topic, request.topic_id, name.partition, None)
+    if isinstance(leading, ErrorCode):
+        raise error_for(leading)
+    partition, leader = leading
     if not partition.config.klamm_copy_of:
         raise PolicyViolationError(f"the topic {name.topic!r} is not a copy: it lacks the setting {COPY_OF}")
     if leader.state.under_min_isr:

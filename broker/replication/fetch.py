@@ -44,7 +44,7 @@ class Reader:
     def __init__(
         self, partitions: Partitions, clock: Clock, in_touch: Callable[[], bool], large_responses: LargeResponses
     ) -> None:
-        """See `ReplicaManager` for `in_touch`."""
+        """Creates the reader. See `ReplicaManager` for `in_touch`."""
         self._partitions = partitions
         self._in_touch = in_touch
         self._timer: DeadlineTimer[WaitingFetch] = DeadlineTimer(clock, WaitingFetch.finish)
@@ -55,7 +55,10 @@ class Reader:
         self._timer.close()
 
     def wait_for_records(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
-        """None if `outcomes` can be sent at once. Otherwise a future that is done when it is time to read again."""
+        """Returns a future for the fetch to wait for, or None if `outcomes` can be sent at once.
+
+        Otherwise a future that is done when it is time to read again.
+        """
         size_bytes = sum([len(outcome.records) for outcome in outcomes])
         wait_ms, min_bytes = fetch.max_wait_ms, fetch.min_bytes
         if not size_bytes and any(outcome.is_downloading for outcome in outcomes):
@@ -96,7 +99,9 @@ class Reader:
                 partition.traffic.bytes_out -= len(outcome.records)
 
     def _confirmation(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> asyncio.Future[None] | None:
-        """If a consumer is past the log end, a future that is done when this broker knows if it still leads."""
+        """Returns a future that is done when this broker knows if it still leads, or None unless a consumer is past the
+        log end.
+        """
         asked = [
             request for request, outcome in zip(fetch.partitions, outcomes, strict=True) if outcome.to_be_confirmed
         ]
@@ -116,7 +121,7 @@ class Reader:
         )
 
     async def is_confirmed(self, leader: LeaderReplica) -> bool:
-        """True if no other broker has replaced this leader. Only then may it reset a consumer (rule 15)."""
+        """Returns True if no other broker has replaced this leader. Only then may it reset a consumer (rule 15)."""
         # A sole member of the ISR needs no confirmation, but an unclean election may have replaced it.
         return await leader.still_leads(self._in_touch) and (bool(leader.state.possible_successors) or self._in_touch())
 
@@ -137,10 +142,10 @@ class Reader:
     def _read_one(
         self, fetch: Fetch, request: PartitionFetch, left_bytes: int, nothing_yet: bool, user: str
     ) -> FetchOutcome:
-        found = self._readable(fetch, request)
-        if isinstance(found, ErrorCode):
-            return FetchOutcome(found, found.message)
-        partition, leader = found
+        readable = self._readable(fetch, request)
+        if isinstance(readable, ErrorCode):
+            return FetchOutcome(readable, readable.message)
+        partition, leader = readable
         high_watermark = partition.high_watermark if leader is None else leader.state.high_watermark
         last_stable_offset = high_watermark
         if partition.log.producer_states.transactions.any:
@@ -241,15 +246,15 @@ class Reader:
         )
 
     def _readable(self, fetch: Fetch, request: PartitionFetch) -> tuple[Partition, LeaderReplica | None] | ErrorCode:
-        """Like `Partitions.leading`, but a follower is enough if the fetch allows it."""
-        found = self._partitions.leading(
+        """Finds the replica like `Partitions.leading`, but accepts a follower if the fetch allows it."""
+        leading = self._partitions.leading(
             request.topic, request.topic_id, request.partition, request.current_leader_epoch
         )
-        if found is not ErrorCode.NOT_LEADER_OR_FOLLOWER or not fetch.from_any_replica:
-            return found
+        if leading is not ErrorCode.NOT_LEADER_OR_FOLLOWER or not fetch.from_any_replica:
+            return leading
         partition = self._partitions.get(request.topic, request.partition)
         if partition is None or partition.leader_epoch is None:
-            return found
+            return leading
         return (partition, None) if partition.failure is None else ErrorCode.KAFKA_STORAGE_ERROR
 
 
@@ -294,7 +299,7 @@ def _records(
 
 
 def _aborted_in(log: PartitionLog, fetch_offset: Offset, records: Buffer) -> Sequence[AbortedTransaction]:
-    """The aborted transactions that a consumer must know of to skip their batches in `records`.
+    """Returns the aborted transactions that a consumer must know of to skip their batches in `records`.
 
     :raises KafkaStorageError: the disk failed.
     """
@@ -304,7 +309,7 @@ def _aborted_in(log: PartitionLog, fetch_offset: Offset, records: Buffer) -> Seq
 
 
 def _divergence(partition: Partition, request: PartitionFetch) -> tuple[LeaderEpoch, Offset] | ErrorCode | None:
-    """Where the consumer's log diverges from this one, if it does (KIP-320)."""
+    """Returns where the consumer's log diverges from this one, if it does (KIP-320)."""
     asked = request.last_fetched_epoch
     if asked is None:
         return None
@@ -319,7 +324,7 @@ def _divergence(partition: Partition, request: PartitionFetch) -> tuple[LeaderEp
 
 
 def _is_all_gone(log: PartitionLog, begin: Offset, end: Offset) -> bool:
-    """True if compaction has removed every record between these two offsets.
+    """Returns True if compaction has removed every record between these two offsets.
 
     A log that was copied after that does not know the epochs there, which is no divergence.
     """
@@ -344,7 +349,7 @@ def _fetch_outcome(
     to_be_confirmed: bool = False,
     aborted_transactions: Sequence[AbortedTransaction] | None = None,
 ) -> FetchOutcome:
-    """The outcome without records."""
+    """Returns the outcome without records."""
     return FetchOutcome(
         error,
         message,

@@ -222,7 +222,9 @@ class ReplicaGuard:
             logger.warning("checkpoint_failed partition=%s error=%s", self.replica, error)
 
     def allows_log_start(self, response: LeaderResponse, data: ReplicaPartitionData) -> bool:
-        """Call this when the leader has found that the logs agree. True if this log may start where the leader's does.
+        """Returns True if the follower may adopt the leader's log start.
+
+        Call this when the leader has found that the logs agree. True if this log may start where the leader's does.
 
         While this returns False, the replica keeps its older records.
         """
@@ -250,7 +252,9 @@ class ReplicaGuard:
         return False
 
     def explains_log_start(self, data: ReplicaPartitionData) -> bool:
-        """Like `allows_log_start`, for a follower whose disk is full, and whose log the leader has not looked at."""
+        """Judges the log start like `allows_log_start`, for a follower whose disk is full, and whose log the leader has
+        not looked at.
+        """
         return self._judge(data) is LogStart.EXPLAINED
 
     def _judge(self, data: ReplicaPartitionData) -> LogStart:
@@ -307,7 +311,7 @@ class ReplicaGuard:
     # --- what `Conflicts` calls ------------------------------------------------------------------------------
 
     def look_again(self) -> bool:
-        """Has the leader's log start judged again. False if this replica no longer objects to it."""
+        """Arranges for the leader's log start to be judged again. False if this replica no longer objects to it."""
         stop = self.waits_for
         if isinstance(stop, StopFollowing) and stop.objection is Objection.LOG_START:
             self.waits_for = None  # its position cannot count for the ISR, so asking does no harm
@@ -316,7 +320,7 @@ class ReplicaGuard:
         return self.keeps is not None
 
     def was_set_aside(self, wanted: SetAsideFirst) -> None:
-        """The copy is on disk; the replica asks its leader again."""
+        """Lets the replica ask its leader again, now that the copy is on disk."""
         replica, first = self.replica, wanted.first_offset
         if wanted.is_overruled and first < replica.high_watermark:
             logger.warning(
@@ -328,7 +332,7 @@ class ReplicaGuard:
 
 
 def first_batch_offset(log: PartitionLog, offset: Offset) -> Offset:
-    """The first offset from `offset` on that is not in a gap which compaction has left."""
+    """Returns the first offset from `offset` on that is not in a gap which compaction has left."""
     if not log.state.has_gaps or not log.log_start_offset <= offset < log.log_end_offset:
         return offset
     try:

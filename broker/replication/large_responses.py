@@ -42,7 +42,10 @@ class LargeResponses:
         return self.budget.limit - self.budget.total
 
     def free_for(self, user: str) -> int:
-        """The size of the largest batch that the user may read now. "": the broker itself, which has no share."""
+        """Returns the size of the largest batch that the user may read now.
+
+        "": the broker itself, which has no share.
+        """
         return self.budget.available(user) if user and self.budget.held_by(user) else self.free_bytes
 
     def hold(self, key: Hashable, size_bytes: int, disconnect: Callable[[], None], user: str = "") -> None:
@@ -51,7 +54,10 @@ class LargeResponses:
         self.budget.set(key, user, size_bytes)
 
     def release(self, key: Hashable) -> None:
-        """The client has read the response, or is gone. The waiting fetches read again, in order."""
+        """Releases the memory of a response, because the client has read it or is gone.
+
+        The waiting fetches read again, in order.
+        """
         response = self._unread.pop(key, None)
         if response is not None:
             self.budget.release(key)
@@ -59,7 +65,10 @@ class LargeResponses:
                 fetch.finish()
 
     def make_room(self, user: str = "") -> None:
-        """A batch of the user did not fit. Disconnects the clients whose responses have been unread for too long."""
+        """Disconnects clients that have left a response unread for too long, because a batch of the user did not fit.
+
+        Disconnects the clients whose responses have been unread for too long.
+        """
         self.budget.report("paused", user)
         now_ms = self._clock.monotonic_ms()
         for response in tuple(self._unread.values()):

@@ -71,16 +71,22 @@ class ArmedStream(Protocol):
     """A follower's stream that waits for changes in a partition."""
 
     def data_ready(self, key: PartitionKey) -> None:
-        """There is something to send now. The stream is no longer armed for this partition."""
+        """Signals that there is something to send now. The stream is no longer armed for this partition."""
 
     def high_watermark_ready(self, key: PartitionKey) -> None:
-        """The high watermark has advanced. It can be sent a little later, together with records."""
+        """Signals that the high watermark has advanced. It can be sent a little later, together with records."""
 
     def log_start_ready(self, key: PartitionKey) -> None:
-        """The log start offset has advanced. It can be sent a little later, too, but somebody may wait for it."""
+        """Signals that the log start offset has advanced.
+
+        It can be sent a little later, too, but somebody may wait for it.
+        """
 
     def isr_proposed(self, key: PartitionKey) -> None:
-        """This follower may be about to join the ISR. Then the high watermark waits for it, so no throttle applies."""
+        """Signals that this follower may be about to join the ISR.
+
+        Then the high watermark waits for it, so no throttle applies.
+        """
 
 
 class LeaderHost(Protocol):
@@ -106,7 +112,7 @@ class LeaderHost(Protocol):
         """Proposes this ISR to the controllers until they answer."""
 
     def unsettled(self, leader: LeaderReplica) -> None:
-        """Has `ticked` called regularly until the leader's core is settled, because it now depends on time."""
+        """Schedules regular calls of `ticked` until the leader's core is settled, because it now depends on time."""
 
 
 class LeaderReplica:
@@ -122,7 +128,10 @@ class LeaderReplica:
         log: PartitionLog,
         produces: ProduceQueue | None = None,
     ) -> None:
-        """`produces` are requests that have waited for the ISR since this broker's previous leadership."""
+        """Creates the leadership.
+
+        `produces` are requests that have waited for the ISR since this broker's previous leadership.
+        """
         self._host = host
         self._topic = topic
         self._log = log
@@ -269,7 +278,10 @@ class LeaderReplica:
         self.state.unflushed_offset = self._log.recovery_point if self._log.owes_flush else None
 
     def flushed(self) -> None:
-        """Call this when the log has been flushed, or flush.messages has changed."""
+        """Updates the high watermark if it waits for a flush.
+
+        Call this when the log has been flushed, or flush.messages has changed.
+        """
         if self.state.unflushed_offset is not None:
             self._note_unflushed()
             self.carry_out(self.state.flushed(self._host.clock.monotonic_ms()))
@@ -341,11 +353,13 @@ class LeaderReplica:
     # --- confirmation of the leadership ----------------------------------------------------------------------
 
     def wanted_from(self, broker_id: BrokerId) -> int:
-        """The confirmation round to send to this follower with the next records, or 0 for none."""
+        """Returns the confirmation round to send to this follower with the next records, or 0 for none."""
         return self._confirmations.wanted_from(broker_id)
 
     async def still_leads(self, in_touch: Callable[[], bool]) -> bool:
-        """True if no other broker had become the leader when this was called. False if one had, or if that is unknown.
+        """Returns True if no other broker had become the leader when this was called.
+
+        False if one had, or if that is unknown.
 
         Acks do not need this, because they wait for every replica in sync. It is for statements that a replaced leader
         could get wrong: which offsets are committed, or that an offset is out of range. (The latter would reset a
@@ -383,7 +397,7 @@ class LeaderReplica:
             done(True)
 
     def forget_confirmation(self, done: Done) -> None:
-        """The caller of `confirm` waits no longer."""
+        """Forgets a caller of `confirm` that no longer waits."""
         self._confirmations.forget(done)
 
     def _ask(self, done: Done) -> None:
@@ -399,7 +413,10 @@ class LeaderReplica:
             self._notify_armed()
 
     def confirmed(self, broker_id: BrokerId, confirmed_round: int) -> None:
-        """A follower has confirmed this round in this leader epoch. 0 means that it has confirmed none yet."""
+        """Notes that a follower has confirmed this round in this leader epoch.
+
+        0 means that it has confirmed none yet.
+        """
         if not self._confirmations.begun:
             return
         self._confirmations.follower_confirmed(broker_id, confirmed_round)
@@ -419,7 +436,9 @@ class LeaderReplica:
         active: Container[BrokerId] = self._host.active_brokers
         if self._log.config.writes_log_start and not self.state.under_min_isr:
             now_ms = self._host.clock.monotonic_ms()
-            active = self.state.isr.maximal | {each for each, until_ms in self._joining.items() if now_ms < until_ms}
+            active = self.state.isr.maximal | {
+                broker_id for broker_id, until_ms in self._joining.items() if now_ms < until_ms
+            }
         starts = (
             self.follower_log_starts.get(broker_id, UNKNOWN_OFFSET)
             for broker_id in self.state.followers
@@ -428,7 +447,9 @@ class LeaderReplica:
         return min((self._log.log_start_offset, *starts))
 
     def _has_log_start(self, broker_id: BrokerId, now_ms: int) -> bool:
-        """A replica of an inbox or a ladder needs it to join the ISR, or as leader it would move records again.
+        """Returns True if a follower has the leader's log start, or does not need it.
+
+        A replica of an inbox or a ladder needs it to join the ISR, or as leader it would move records again.
 
         Deletions wait a moment for one that lacks it, which might otherwise never catch up.
         """
@@ -527,7 +548,7 @@ class LeaderReplica:
 
 
 def _nobody(_: bool) -> None:
-    """A callback for rounds whose result nobody needs."""
+    """Ignores the result of a round that nobody needs."""
 
 
 def _check_times(header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -> None:
@@ -544,7 +565,10 @@ def _check_times(header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -
 
 
 def _is_start_of_oversized_batch(records: Buffer, config: TopicConfig) -> bool:
-    """True for the beginning of a large batch that the topic refuses. The gRPC listener does not keep the rest."""
+    """Returns True for the beginning of a large batch that the topic refuses.
+
+    The gRPC listener does not keep the rest.
+    """
     if len(records) < HEADER_SIZE:
         return False
     header = parse_header(records)

@@ -35,7 +35,10 @@ class LeaderlessLogs:
         """Called when a heartbeat should be sent at once."""
 
     def applied(self, image: PartitionImage) -> None:
-        """Call this once a replica has its role. Without a leader, it fetches nothing, so only a repair changes it."""
+        """Updates whether a replica's log must be described.
+
+        Call this once a replica has its role. Without a leader, it fetches nothing, so only a repair changes it.
+        """
         if image.leader is not None and not self._leader_epochs:
             return
         key = (image.topic_id.bytes, image.partition)
@@ -46,12 +49,12 @@ class LeaderlessLogs:
             self._unsent[key] = None
 
     def absent(self, image: PartitionImage) -> None:
-        """Like `applied`, for a replica on a failed or missing disk. Call `removed` when it gets a log."""
+        """Works like `applied`, for a replica on a failed or missing disk. Call `removed` when it gets a log."""
         self.applied(image)
         self._absent.add((image.topic_id.bytes, image.partition))
 
     def removed(self, key: PartitionKey) -> None:
-        """The replica is no longer on this broker."""
+        """Forgets a replica that is no longer on this broker."""
         self._leader_epochs.pop(key, None)
         self._unsent.pop(key, None)
         self._absent.discard(key)
@@ -69,7 +72,7 @@ class LeaderlessLogs:
         self.flush()
 
     def flush(self) -> None:
-        """Has the new descriptions sent."""
+        """Asks for the new descriptions to be sent."""
         if self._unsent:
             self.on_unsent()
 

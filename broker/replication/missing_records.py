@@ -49,7 +49,10 @@ class MissingRecords:
         self._watched: dict[Partition, _Watched] = {}
 
     def replica_created(self, partition: Partition) -> None:
-        """Call this before a replica gets its first role."""
+        """Checks whether a replica's log was found to be short at the start.
+
+        Call this before a replica gets its first role.
+        """
         log = partition.log
         short = self._log_dirs.take_short_log(log)
         if short is None or short.topic_id not in (None, log.topic_id):
@@ -70,7 +73,10 @@ class MissingRecords:
             self._watched[partition] = _Watched(partition, short, end)
 
     def applied(self, partition: Partition, image: PartitionImage) -> None:
-        """Call this with each state of a partition, before its replica takes the role."""
+        """Notes the new state of a watched partition.
+
+        Call this with each state of a partition, before its replica takes the role.
+        """
         watched = self._watched.get(partition)
         if watched is not None and watched.newest_epoch is None:
             watched.newest_epoch = image.leader_epoch
@@ -79,14 +85,17 @@ class MissingRecords:
             watched.was_last_holder = holders == {partition.host.broker_id}
 
     def tick(self) -> None:
-        """Call this every second or so."""
+        """Reports rebuilt files, and checks the watched replicas. Call this every second or so."""
         for name, message in self._log_dirs.rebuilt.take():
             self._problems.note(*(name or ("", NONE_ID)), ProblemKind.FILE_REBUILT, message)
         for partition in tuple(self._watched):
             self.check(partition)
 
     def check(self, partition: Partition) -> None:
-        """Call this when a replica has become the leader, before it takes new records in the place of missing ones."""
+        """Checks a watched replica, and stops watching it if it is settled.
+
+        Call this when a replica has become the leader, before it takes new records in the place of missing ones.
+        """
         watched = self._watched.get(partition)
         if watched is not None and (partition.closed is not None or not self._follow_up(watched)):
             del self._watched[partition]

@@ -46,7 +46,7 @@ class OffsetLookup:
         committed_only: bool,
         read_committed: bool = False,
     ) -> ListOffsetOutcome:
-        """The earliest or latest offset, that of the newest record, or the first one at or after a time.
+        """Returns the earliest or latest offset, that of the newest record, or the first one at or after a time.
 
         With `committed_only`, offsets of uncommitted records are not returned, because consumers must not see them.
         With `read_committed`, neither are those from the last stable offset on.
@@ -147,12 +147,15 @@ def _search(partition: Partition, timestamp: int, batches: BatchSearch) -> tuple
 
 
 def epoch_end_offset(partition: Partition, epoch: int) -> EpochEndOffsetOutcome:
-    """The end offset of the largest known epoch up to `epoch` (KIP-320). Nothing for an epoch that is still to come."""
+    """Returns the end offset of the largest known epoch up to `epoch` (KIP-320).
+
+    Nothing for an epoch that is still to come.
+    """
     latest = partition.log.epoch_cache.latest_epoch
     if epoch < 0 or latest is None or epoch > latest:
         return EpochEndOffsetOutcome(ErrorCode.NONE)
-    found, end_offset = partition.end_offset_for_epoch(LeaderEpoch(epoch))
-    return EpochEndOffsetOutcome(ErrorCode.NONE, found, end_offset)
+    known_epoch, end_offset = partition.end_offset_for_epoch(LeaderEpoch(epoch))
+    return EpochEndOffsetOutcome(ErrorCode.NONE, known_epoch, end_offset)
 
 
 def _outcome(partition: Partition, timestamp: int | None, offset: Offset) -> ListOffsetOutcome:
@@ -163,7 +166,7 @@ def _outcome(partition: Partition, timestamp: int | None, offset: Offset) -> Lis
 
 
 def _not_available(partition: Partition) -> ListOffsetOutcome:
-    """The answer while a new leader may know a lower high watermark than its predecessor (KIP-207).
+    """Returns the answer while a new leader may know a lower high watermark than its predecessor (KIP-207).
 
     Otherwise the offsets that clients see could go backwards.
     """

@@ -75,10 +75,10 @@ class PartitionHost(LeaderHost, Protocol):
         """Asks the controllers to remove this replica from the ISR, and to end its leadership."""
 
     def fetch_again(self, partition: Partition) -> None:
-        """Has this follower send its position again, if it is fetching."""
+        """Makes this follower send its position again, if it is fetching."""
 
     def flush_first(self, partition: Partition) -> None:
-        """Has this follower's log flushed before its leader learns the log end offset."""
+        """Flushes this follower's log before its leader learns the log end offset."""
 
 
 class Partition:
@@ -197,7 +197,7 @@ class Partition:
         return is_throttled(replicas, self.topic_id_partition.partition, self.host.broker_id)
 
     def wake_fetches(self) -> None:
-        """Has the waiting fetches read again."""
+        """Makes the waiting fetches read again."""
         self.fetches.finish_all()
         self.stable_fetches.finish_all()
 
@@ -215,7 +215,7 @@ class Partition:
         return Offset(max(self.log.uploaded_below if self.remote.newest else 0, self.log.log_start_offset))
 
     def continues(self, end_offset: int, leader_epoch: int) -> bool:
-        """False if this log is known to lack the batch of that epoch which ends at `end_offset`."""
+        """Returns False if this log is known to lack the batch of that epoch which ends at `end_offset`."""
         known = self.log.epoch_cache.epoch_for_offset(end_offset - 1)
         return end_offset <= self.log.log_end_offset and known in (None, leader_epoch)
 
@@ -228,16 +228,22 @@ class Partition:
         return self.continues(record.end_offset, record.newest[-1].blocks[-1].leader_epoch)
 
     def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset]:
-        """Like that of the log, for clients: the bucket knows the epochs that the disk has forgotten."""
+        """Returns the end of an epoch for clients.
+
+        Unlike the log's method, it also asks the bucket, which knows the epochs that the disk has forgotten.
+        """
         earliest = self.log.epoch_cache.earliest_epoch
         if self.history is not None and self.tiered_start is not None and earliest is not None and epoch < earliest:
-            found = self.history.end_offset_for_epoch(epoch)
-            if found is not None:
-                return found
+            in_bucket = self.history.end_offset_for_epoch(epoch)
+            if in_bucket is not None:
+                return in_bucket
         return self.log.end_offset_for_epoch(epoch)
 
     def _start_where_bucket_ends(self) -> None:
-        """In a tiered topic the bucket counts as a replica: its offsets must never be given to other records."""
+        """Makes sure that the log continues the records in the bucket.
+
+        In a tiered topic the bucket counts as a replica: its offsets must never be given to other records.
+        """
         log, end_offset = self.log, Offset(self.remote.end_offset)
         is_guess = log.damage.at(end_offset - 1) or end_offset <= max(log.compaction.cleaned_to, log.state.cleaned_by)
         if end_offset <= log.log_end_offset and is_guess:  # the epochs of damaged and compacted batches are not known
@@ -396,7 +402,7 @@ class Partition:
         self._resign(error)
 
     def suspend(self, error: KafkaStorageError) -> None:
-        """Call this when the log failed. A leader stops serving, and asks the controllers for another leader (rule 27).
+        """Handles a failure of the log. A leader stops serving, and asks the controllers for another leader (rule 27).
 
         A follower keeps trying, but leaves the ISR, because the high watermark would wait for it. If only file
         descriptors ran out, nothing is suspended: the client retries. The same holds if the disk is full, but then a
@@ -408,7 +414,7 @@ class Partition:
             self._suspend(error)
 
     def go_offline(self) -> None:
-        """Call this when the log directory has failed. The controllers are told even if the log had failed before."""
+        """Handles a failure of the log directory. The controllers are told even if the log had failed before."""
         self.failure, self._alone_until_ms = None, 0
         self._check_log()
 
@@ -500,7 +506,10 @@ class Partition:
                 self._offer_role(DiskFullError("the broker's disk is full"))
 
     def _workers_among(self, image: PartitionImage) -> dict[BrokerId, BrokerId] | None:
-        """A copy that belongs to this ISR: a worker may be unregistered before the leader hears that it has left."""
+        """Returns the workers among the replicas of a partition that is being reassigned.
+
+        It is a copy that belongs to this ISR: a worker may be unregistered before the leader hears that it has left.
+        """
         if not image.reassigning:
             return None
         workers = self.host.workers
@@ -565,7 +574,10 @@ class Partition:
         self.host.replica_failed(self, KafkaStorageError(f"{self}: the log must be copied again"))
 
     def _take_log_start_only(self, data: ReplicaPartitionData, response: LeaderResponse) -> Action:
-        """A follower that has withdrawn its position takes nothing else from its leader."""
+        """Takes only the log start from a response.
+
+        A follower that has withdrawn its position takes nothing else from its leader.
+        """
         is_current = data.is_log_start_only and response.leader_epoch == self.leader_epoch
         if is_current and self.guard.waits_for is None and self.guard.explains_log_start(data):
             self.log.advance_log_start_to(min(response.log_start_offset, self._high_watermark))
@@ -678,7 +690,8 @@ class Partition:
         self.compaction.stop_recopying()
 
     def _start_over_later(self) -> None:
-        """Has `follow` repeated if the log failed while it was being emptied: until then it accepts no records.
+        """Arranges for `follow` to be repeated if the log failed while it was being emptied: until then it accepts no
+        records.
 
         This is safe in the same leader epoch, too: the log end offset that the leader knows is outdated, and does not
         make it take this replica into the ISR.

@@ -80,7 +80,10 @@ class ProduceOutcome(Value):
 
 
 def refusal(error: KafkaError, clock: Clock | None = None) -> ProduceOutcome:
-    """The outcome for a batch that was not appended. If the leader's `clock` may be the cause, the message says so."""
+    """Returns the outcome for a batch that was not appended.
+
+    If the leader's `clock` may be the cause, the message says so.
+    """
     record_errors = error.record_errors if isinstance(error, (InvalidRecordsError, InvalidTimestampsError)) else ()
     message = str(error)
     if clock is not None and error.error_code is ErrorCode.INVALID_TIMESTAMP and (doubt := clock_doubt(clock)):
@@ -136,7 +139,7 @@ class Fetch(Value):
 
 
 def end_of(records: Buffer) -> int:
-    """The offset after the last of these batches."""
+    """Returns the offset after the last of these batches."""
     *_, (_, last) = batches(records)
     return last.next_offset
 

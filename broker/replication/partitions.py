@@ -87,7 +87,10 @@ class Partitions:
         on_fatal: Callable[[Exception], None],
         full_brokers: Callable[[], frozenset[BrokerId]] = frozenset,
     ) -> None:
-        """`full_brokers` returns the brokers whose disks are full, as far as the controllers have told."""
+        """Starts without any replica.
+
+        `full_brokers` returns the brokers whose disks are full, as far as the controllers have told.
+        """
         self.broker_id: Final = broker_id
         self.clock: Final = clock
         self.replica_lag_time_max_ms: Final = replica_lag_time_max_ms
@@ -244,7 +247,7 @@ class Partitions:
         self._failure_sender.want(partition)
 
     def _has_successor(self, leader: LeaderReplica) -> bool:
-        """True if another replica in sync has space on its disk."""
+        """Returns True if another replica in sync has space on its disk."""
         others = leader.state.isr.committed - {self.broker_id}
         return not others <= self._full_brokers()
 
@@ -271,7 +274,10 @@ class Partitions:
             self._flushes[partition] = task
 
     async def _flush(self, partition: Partition, renewed: int) -> None:
-        """`renewed` is how often the fetchers had been renewed when the flush was requested."""
+        """Flushes a follower's log, and then lets it fetch again.
+
+        `renewed` is how often the fetchers had been renewed when the flush was requested.
+        """
         try:
             if await self._flush_must_be_repeated(partition):
                 await asyncio.sleep(_FLUSH_AGAIN_SECONDS)
@@ -313,7 +319,9 @@ class Partitions:
         await self._fetchers.metadata_changed(self._image)
 
     def _log_failed(self, topic_id_partition: TopicIdPartition, error: KafkaStorageError) -> None:
-        """A log failed: in a call from here, which has already suspended the partition, or in a background flush."""
+        """Handles the failure of a log: in a call from here, which has already suspended the partition, or in a
+        background flush.
+        """
         partition = self.by_key.get((topic_id_partition.topic_id.bytes, topic_id_partition.partition))
         if partition is None:
             return
@@ -333,7 +341,7 @@ class Partitions:
 
     def _report_log_dirs(self) -> None:
         if self._log_dirs.has_several:
-            full = [each.folder for each in self._log_dirs.working if each.disk.gauge.is_full]
+            full = [log_dir.folder for log_dir in self._log_dirs.working if log_dir.disk.gauge.is_full]
             self.problems.log_dirs(self._log_dirs.failures, full)
 
     def _is_being_repaired(self, key: TopicIdPartition) -> bool:
@@ -405,7 +413,7 @@ class Partitions:
                 self.replica_failed(partition, failure)
 
     def _copy_again(self, disk: DiskGauge) -> None:
-        """Has followers that waited for space on this disk fetch again. Those that still have none find that out."""
+        """Makes followers that waited for space on this disk fetch again. Those that still have none find that out."""
         for partition in self.by_key.values():
             if partition.waits_for_space and partition.log.disk is disk:
                 partition.waits_for_space = False
@@ -562,7 +570,10 @@ class Partitions:
                 self._describe(local.partition)
 
     def _describe(self, image: PartitionImage) -> None:
-        """An offline log must not win a comparison: its replica would be elected, and give up, again and again."""
+        """Updates the description of a log for elections.
+
+        An offline log must not win a comparison: its replica would be elected, and give up, again and again.
+        """
         partition = self.by_key.get((image.topic_id.bytes, image.partition))
         if partition is not None and partition.is_offline:
             self.leaderless.absent(image)
@@ -604,7 +615,7 @@ class Partitions:
         self._roleless[topic_id_partition] = self.clock.monotonic_ms() + _RETRY_MS
 
     def _partition_for(self, local: LocalPartition) -> Partition:
-        """The replica, which is created if needed.
+        """Returns the replica, which is created if needed.
 
         :raises KafkaStorageError: its log cannot be created.
         """
@@ -695,10 +706,13 @@ class Partitions:
             logger.error("log_delete_failed partition=%s error=%s", partition, failure)
 
     def are_logs_ahead(self, image: MetadataImage) -> bool:
-        """True if a log has a leader epoch that its partition has not reached in `image` (rule 43)."""
+        """Returns True if a log has a leader epoch that its partition has not reached in `image` (rule 43)."""
         for key, log in self._log_dirs.logs.items():
-            found = image.partition(key.topic_id, key.partition)
-            if found is not None and (epoch := log.epoch_cache.latest_epoch or 0) > found.leader_epoch:
+            partition_image = image.partition(key.topic_id, key.partition)
+            if (
+                partition_image is not None
+                and (epoch := log.epoch_cache.latest_epoch or 0) > partition_image.leader_epoch
+            ):
                 logger.error("log_ahead_of_metadata partition=%s epoch=%d", log.topic_partition, epoch)
                 return True
         return False
@@ -712,8 +726,8 @@ class Partitions:
         """
         strays = []
         for key in self._log_dirs.logs:
-            found = image.partition(key.topic_id, key.partition)
-            given = found is not None and self.broker_id in found.replicas
+            partition_image = image.partition(key.topic_id, key.partition)
+            given = partition_image is not None and self.broker_id in partition_image.replicas
             given = given or has_wrong_topic_id(self._log_dirs, key, image, self.broker_id)
             if not given and (key.topic_id.bytes, key.partition) not in self.by_key:
                 strays.append(key)
@@ -732,22 +746,22 @@ class Partitions:
     # --- look-ups --------------------------------------------------------------------------------------------
 
     def get(self, topic: str, partition: int) -> Partition | None:
-        """This broker's replica of the partition, if there is one."""
+        """Returns this broker's replica of the partition, if there is one."""
         return self.by_name.get((topic, partition))
 
     def unconnected_leaders(self) -> list[BrokerId]:
-        """The leaders that this broker should copy from, and has no stream to."""
+        """Returns the leaders that this broker should copy from, and has no stream to."""
         return self._fetchers.unconnected_leaders()
 
     def topic_name_of(self, topic_id: TopicId, partition: int) -> str | None:
-        """The name of the topic with this id, if this broker has a replica of the partition."""
-        found = self.by_key.get((topic_id.bytes, partition))
-        return None if found is None else found.topic
+        """Returns the name of the topic with this id, if this broker has a replica of the partition."""
+        replica = self.by_key.get((topic_id.bytes, partition))
+        return None if replica is None else replica.topic
 
     def leading(
         self, topic: str, topic_id: TopicId | None, number: int, current_leader_epoch: LeaderEpoch | None
     ) -> tuple[Partition, LeaderReplica] | ErrorCode:
-        """The partition and its leader replica, or the error if this broker cannot serve it (rule 15)."""
+        """Returns the partition and its leader replica, or the error if this broker cannot serve it (rule 15)."""
         partition = self.by_name.get((topic, number))
         if partition is None:
             return self.why_absent(topic, topic_id, number)
@@ -766,20 +780,20 @@ class Partitions:
     def preferred_read_replica(
         self, leader: LeaderReplica, rack: str, fetch_offset: Offset, listener: str
     ) -> BrokerId | None:
-        """The replica that a consumer in this rack should read from instead, if any (KIP-392)."""
+        """Returns the replica that a consumer in this rack should read from instead, if any (KIP-392)."""
         log_starts = leader.follower_log_starts
         return preferred_read_replica(self._image, leader.state, log_starts, rack, fetch_offset, listener)
 
     def why_absent(self, topic: str, topic_id: TopicId | None, number: int) -> ErrorCode:
-        """The error for a missing replica. All these errors make the client refresh its metadata (rule 15)."""
-        found = self._image.topics.get(topic)
-        if topic_id is not None and (found is None or found.topic_id != topic_id):
+        """Returns the error for a missing replica. All these errors make the client refresh its metadata (rule 15)."""
+        topic_image = self._image.topics.get(topic)
+        if topic_id is not None and (topic_image is None or topic_image.topic_id != topic_id):
             return ErrorCode.UNKNOWN_TOPIC_ID
-        if found is None or not 0 <= number < len(found.partitions):
+        if topic_image is None or not 0 <= number < len(topic_image.partitions):
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         if (
-            found.partitions[number].leader == self.broker_id
-            and TopicIdPartition(found.topic_id, number) in self.absent
+            topic_image.partitions[number].leader == self.broker_id
+            and TopicIdPartition(topic_image.topic_id, number) in self.absent
         ):
             return ErrorCode.KAFKA_STORAGE_ERROR
         return ErrorCode.NOT_LEADER_OR_FOLLOWER

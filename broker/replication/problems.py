@@ -72,7 +72,7 @@ class ReplicaProblems(Problems):
                     self.clear(topic, partition, kind)
 
     def count_under_repair(self, image: MetadataImage) -> int:
-        """How many damaged replicas have another replica in sync to be repaired from."""
+        """Returns how many damaged replicas have another replica in sync to be repaired from."""
         return sum(
             len(topic.partitions[problem.partition].isr) > 1
             for problem in self.current()

@@ -55,7 +55,7 @@ class Appender:
     """Appends batches for all clients. One instance per broker, on one event loop. Appends never await: no locks."""
 
     def __init__(self, partitions: Partitions, clock: Clock, verifier: TransactionVerifier | None = None) -> None:
-        """Without `verifier`, batches of transactions are refused."""
+        """Creates the appender. Without `verifier`, batches of transactions are refused."""
         self._partitions = partitions
         self._clock = clock
         self._joins = None if verifier is None else TransactionJoins(verifier)
@@ -70,7 +70,7 @@ class Appender:
         timeout_ms: int,
         transaction: ProducerTransaction | None = None,
     ) -> Awaitable[list[ProduceOutcome]]:
-        """Like `append`, for callers that always await the outcomes."""
+        """Appends like `append`, for callers that always await the outcomes."""
         outcomes = self.append(requests, acks, timeout_ms, transaction)
         if not isinstance(outcomes, list):
             return outcomes
@@ -135,8 +135,9 @@ class Appender:
     def _append_alone(
         self, request: PartitionProduce, acks: int, timeout_ms: int
     ) -> list[ProduceOutcome] | asyncio.Future[list[ProduceOutcome]] | None:
-        """Like `append`, for one batch, which is what most requests have. Returns None if it was not appended, because
-        it takes longer.
+        """Appends a single batch, which is what most requests have.
+
+        See `append`. Returns None if it was not appended, because it takes longer.
         """
         try:
             appended = self._append(request, acks, self._clock.monotonic_ms(), self._clock.wall_ms())
@@ -166,12 +167,12 @@ class Appender:
 
         :raises UnjoinedBatch: see `LeaderReplica.append`.
         """
-        found = self._partitions.leading(
+        leading = self._partitions.leading(
             request.topic, request.topic_id, request.partition, request.current_leader_epoch
         )
-        if not isinstance(found, tuple):
-            return self._refuse(request, found, found.message, now_ms), None, None
-        partition, leader = found
+        if not isinstance(leading, tuple):
+            return self._refuse(request, leading, leading.message, now_ms), None, None
+        partition, leader = leading
         state = leader.state
         if acks not in (ACKS_ALL, 0, 1):
             partition.traffic.produce_failed()
@@ -233,7 +234,7 @@ class Appender:
     def _writer_of(
         self, requests: Sequence[PartitionProduce], transaction: ProducerTransaction
     ) -> TransactionWriter | None:
-        """The producer that writes in the transaction; None if no batch is transactional.
+        """Returns the producer that writes in the transaction; None if no batch is transactional.
 
         :raises KafkaError: it cannot.
         """
@@ -256,12 +257,12 @@ class Appender:
         NONE, one of the errors of `TransactionVerifier`, or why this broker does not lead in this epoch.
         """
         topic, number = topic_partition
-        found = self._partitions.leading(topic, topic_id, number, leader_epoch)
-        if isinstance(found, ErrorCode):
-            return found
+        leading = self._partitions.leading(topic, topic_id, number, leader_epoch)
+        if isinstance(leading, ErrorCode):
+            return leading
         if self._joins is None:
             return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        partition, leader = found
+        partition, leader = leading
         known = partition.log.producer_states.get(producer_id)
         if known is not None and producer_epoch < known.epoch:
             return ErrorCode.INVALID_PRODUCER_EPOCH
@@ -277,14 +278,14 @@ class Appender:
         return ErrorCode.INVALID_TXN_STATE  # it has ended since the coordinator answered
 
     def partition_added(self, topic_partition: TopicPartition, topic_id: TopicId | None, added: AddedPartition) -> None:
-        """A coordinator says that a partition belongs to a transaction. Another broker may lead it."""
+        """Notes that a coordinator has added a partition to a transaction. Another broker may lead it."""
         topic, number = topic_partition
-        found = self._partitions.leading(topic, topic_id, number, None)
-        if not isinstance(found, ErrorCode):
-            found[1].guards.added(added)
+        leading = self._partitions.leading(topic, topic_id, number, None)
+        if not isinstance(leading, ErrorCode):
+            leading[1].guards.added(added)
 
     def coordinator_epoch(self, topic_partition: TopicPartition, producer_id: ProducerId) -> int:
-        """The coordinator epoch of a producer's last marker in the local replica; -1 if none is known."""
+        """Returns the coordinator epoch of a producer's last marker in the local replica; -1 if none is known."""
         partition = self._partitions.get(topic_partition.topic, topic_partition.partition)
         known = None if partition is None else partition.log.producer_states.get(producer_id)
         return -1 if known is None else known.coordinator_epoch
@@ -331,12 +332,12 @@ class Appender:
         version: int,
         leader_epoch: LeaderEpoch | None,
     ) -> tuple[LeaderReplica, Offset] | ErrorCode:
-        """The leader, and the offset that its high watermark must reach."""
+        """Returns the leader, and the offset that its high watermark must reach."""
         topic, number = topic_partition
-        found = self._partitions.leading(topic, topic_id, number, leader_epoch)
-        if isinstance(found, ErrorCode):
-            return found
-        partition, leader = found
+        leading = self._partitions.leading(topic, topic_id, number, leader_epoch)
+        if isinstance(leading, ErrorCode):
+            return leading
+        partition, leader = leading
         if leader.state.under_min_isr:
             return ErrorCode.NOT_ENOUGH_REPLICAS
         if partition.config.klamm_copy_of and partition.log.open_transaction(marker.producer_id) is None:
@@ -391,13 +392,13 @@ class Appender:
         names: Sequence[tuple[str, int]],
         outcomes: list[ProduceOutcome] | asyncio.Future[list[ProduceOutcome]],
     ) -> list[ProduceOutcome] | asyncio.Future[list[ProduceOutcome]]:
-        """The outcomes, as soon as every batch that flush.messages applies to is on the disk."""
+        """Returns the outcomes, as soon as every batch that flush.messages applies to is on the disk."""
         if isinstance(outcomes, list) and not any(map(self._unflushed, names, outcomes)):
             return outcomes
         return asyncio.ensure_future(self._flushed(names, outcomes))
 
     def _unflushed(self, name: tuple[str, int], outcome: ProduceOutcome) -> PartitionLog | None:
-        """The log, if flush.messages requires this batch to be on the disk and it is not there yet."""
+        """Returns the log, if flush.messages requires this batch to be on the disk and it is not there yet."""
         partition = self._partitions.by_name.get(name)
         if partition is None or outcome.base_offset is None or not partition.log.owes_flush_of(outcome.base_offset):
             return None
@@ -427,7 +428,9 @@ class Appender:
     def wait_for_capacity(
         self, requests: Iterable[PartitionProduce], *, is_transactional: bool = False
     ) -> Awaitable[None] | None:
-        """What requests must await before `append`, or None. For servers that do not limit their requests' memory.
+        """Returns what requests must await before `append`, or None.
+
+        For servers that do not limit their requests' memory.
 
         They must wait if too many bytes are already waiting to be prepared, and their batches would queue behind them.
         """
@@ -443,7 +446,7 @@ class Appender:
         return slow.wait_for_capacity() if is_large else None
 
     def holds(self, requests: Sequence[PartitionProduce], transaction: ProducerTransaction | None = None) -> bool:
-        """True if some of these batches have not been appended yet, so their buffers must be kept."""
+        """Returns True if some of these batches have not been appended yet, so their buffers must be kept."""
         slow = self._slow_appends
         if not slow.any:
             return False
@@ -468,9 +471,9 @@ class Appender:
         return self._refuse(request, error, message, self._clock.monotonic_ms())
 
     def topic_id_of(self, topic: str, partition: int) -> TopicId | None:
-        """The topic id of the local replica that has this name now, if there is one."""
-        found = self._partitions.get(topic, partition)
-        return None if found is None else found.topic_id_partition.topic_id
+        """Returns the topic id of the local replica that has this name now, if there is one."""
+        replica = self._partitions.get(topic, partition)
+        return None if replica is None else replica.topic_id_partition.topic_id
 
 
 def _await_confirmation(

@@ -77,7 +77,7 @@ class Deadlines(Generic[W]):
         return out
 
     def next_ms(self) -> int | None:
-        """When to call `expired` next, or None if nothing waits."""
+        """Returns when to call `expired` next, or None if nothing waits."""
         while self._order and not self._buckets[self._order[0]]:
             del self._buckets[heappop(self._order)]
         return self._order[0] * _BUCKET_MS if self._order else None
@@ -89,7 +89,10 @@ class WaitingProduce(Waiting):
     __slots__ = ("_complete", "errors", "undecided")
 
     def __init__(self, size: int, complete: Callable[[WaitingProduce], None]) -> None:
-        """`errors[n]` will be the result for the request's nth partition. It is None until that is decided."""
+        """Creates the waiting request.
+
+        `errors[n]` will be the result for the request's nth partition. It is None until that is decided.
+        """
         super().__init__()
         self.errors: list[ErrorCode | None] = [None] * size
         self.undecided = size
@@ -106,7 +109,10 @@ class WaitingProduce(Waiting):
             self._complete(self)
 
     def time_out(self) -> None:
-        """The time is up. The batches stay in the log, but it is unknown if they will be committed (rule 16)."""
+        """Fails each undecided partition with REQUEST_TIMED_OUT.
+
+        The batches stay in the log, but it is unknown if they will be committed (rule 16).
+        """
         for index, error in enumerate(self.errors):
             if error is None:
                 self.decide(index, ErrorCode.REQUEST_TIMED_OUT)
@@ -172,7 +178,7 @@ class WaitingFetch(Waiting):
         queue.fetches[self] = None
 
     def committed(self, queue: FetchQueue) -> None:
-        """More records were committed in one of the partitions."""
+        """Counts the newly committed bytes of one partition, and finishes the fetch if it has enough."""
         before = self._counted[queue]
         self._counted[queue] = queue.committed_bytes
         self.missing_bytes -= queue.committed_bytes - before
@@ -200,7 +206,7 @@ class FetchQueue:
         self.fetches: dict[WaitingFetch, None] = {}
 
     def committed(self, size_bytes: int) -> None:
-        """The high watermark has advanced past this many bytes."""
+        """Tells the waiting fetches that the high watermark has advanced past this many bytes."""
         self.committed_bytes += size_bytes
         if self.fetches:
             for fetch in tuple(self.fetches):

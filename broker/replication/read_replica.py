@@ -18,7 +18,7 @@ def preferred_read_replica(
     fetch_offset: Offset,
     listener: str,
 ) -> BrokerId | None:
-    """A member of the ISR in the consumer's rack that holds `fetch_offset`. None means the leader.
+    """Returns a member of the ISR in the consumer's rack that holds `fetch_offset`. None means the leader.
 
     If there are several, it is the one with the highest log end offset, as in Apache Kafka's RackAwareReplicaSelector.
     A replica outside the ISR is never chosen, because it may fall further behind. Nor is one whose log starts after

@@ -83,9 +83,9 @@ async def delete_records(
         while True:
             moved.clear()
             unfinished = []  # not `waiting` itself: if this is cancelled, all listeners must be removed
-            for each in waiting:
-                if not _finished(each, outcomes, moved.set):
-                    unfinished.append(each)
+            for pending in waiting:
+                if not _finished(pending, outcomes, moved.set):
+                    unfinished.append(pending)
                 await time_slice.pause()
             waiting = unfinished
             remaining_ms = deadline_ms - clock.monotonic_ms()
@@ -97,8 +97,8 @@ async def delete_records(
             except TimeoutError:
                 continue
     finally:
-        for each in waiting:
-            each.leader.low_watermark_listeners.pop(moved.set, None)
+        for pending in waiting:
+            pending.leader.low_watermark_listeners.pop(moved.set, None)
 
 
 async def _begin(
@@ -107,10 +107,10 @@ async def _begin(
     """Moves the leader's log start offset, or returns the error that prevents it."""
     if is_internal_topic(deletion.topic_partition.topic):
         return ErrorCode.INVALID_TOPIC_EXCEPTION
-    found = find_leading(deletion.topic_partition)
-    if isinstance(found, ErrorCode):
-        return found
-    partition, leader = found
+    leading = find_leading(deletion.topic_partition)
+    if isinstance(leading, ErrorCode):
+        return leading
+    partition, leader = leading
     if partition.config.compacted and not partition.config.deleted and not partition.config.klamm_copy_of:
         return ErrorCode.POLICY_VIOLATION  # compaction promises to keep the last record of each key
     wanted = deletion.before_offset

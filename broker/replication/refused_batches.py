@@ -118,7 +118,7 @@ class RefusedBatches:
         now_ms: int,
         topic_id: TopicId,
     ) -> ErrorCode | None:
-        """The error for a batch that overtook a refused one, or None if it did not.
+        """Returns the error for a batch that overtook a refused one, or None if it did not.
 
         `states` is what the partition knows about its producers, and `topic_id` the id of its topic.
         """
@@ -157,7 +157,7 @@ class RefusedBatches:
         now_ms: int,
         topic_id: TopicId,
     ) -> ErrorCode | None:
-        """The error for a batch that arrived too early at the leader of this epoch.
+        """Returns the error for a batch that arrived too early at the leader of this epoch.
 
         None if the missing batches will not come: then answer that the batch is out of order.
         """
@@ -177,7 +177,7 @@ class RefusedBatches:
         return _TRY_AGAIN
 
     def gave_up(self, topic_id: TopicId, partition: int, header: RecordBatchHeader, now_ms: int) -> bool:
-        """True if the client learnt long ago that it is out of order, but continues in the same producer epoch."""
+        """Returns True if the client learnt long ago that it is out of order, but continues in the same producer epoch."""
         epoch, since_ms = self._out_of_order.get((topic_id, partition, header.producer_id), (-1, 0))
         return epoch == header.producer_epoch and now_ms >= since_ms + GIVEN_UP_AFTER_MS
 
@@ -190,7 +190,7 @@ def _evict_oldest_if_full(entries: dict[_Key, Any]) -> None:
 def _waits_for_it_still(
     refused: _Refused, header: RecordBatchHeader, states: ProducerStates | None, now_ms: int
 ) -> bool:
-    """False if this later batch of the producer shows that the refused one will not come again."""
+    """Returns False if this later batch of the producer shows that the refused one will not come again."""
     return (
         now_ms < refused.at_ms + FORGOTTEN_AFTER_MS
         and header.producer_epoch == refused.producer_epoch
@@ -199,12 +199,12 @@ def _waits_for_it_still(
 
 
 def _is_behind(sequence: int, other: int) -> bool:
-    """True if `sequence` comes after `other`. Sequences wrap around to 0 after 2**31 - 1."""
+    """Returns True if `sequence` comes after `other`. Sequences wrap around to 0 after 2**31 - 1."""
     return 0 < (sequence - other) & _SEQUENCE_MASK < _HALF
 
 
 def _is_missing(refused: _Refused, producer_id: int, states: ProducerStates) -> bool:
-    """False if the batch has been appended since, here or by another leader."""
+    """Returns False if the batch has been appended since, here or by another leader."""
     entry = states.get(producer_id)
     if entry is None or entry.epoch < refused.producer_epoch:
         return True

@@ -65,7 +65,9 @@ class ReplicaManager:
         full_brokers: Callable[[], frozenset[BrokerId]] = frozenset,
         verifier: TransactionVerifier | None = None,
     ) -> None:
-        """`submit` has the controllers carry out a command, and keeps its request id. REQUEST_TIMED_OUT means unknown.
+        """Creates the manager.
+
+        `submit` has the controllers carry out a command, and keeps its request id. REQUEST_TIMED_OUT means unknown.
 
         `in_touch` returns False while the controllers may have fenced this broker without its knowledge. If it is None,
         that is assumed never to happen. `full_brokers` returns the brokers whose disks are full. `on_fatal` is called
@@ -120,7 +122,10 @@ class ReplicaManager:
         committed_only: bool = True,
         leader_only: bool = True,
     ) -> ListOffsetOutcome:
-        """See `OffsetLookup.list_offset`. Without `leader_only`, any replica answers from its own log."""
+        """Looks up an offset as `OffsetLookup.list_offset` describes.
+
+        Without `leader_only`, any replica answers from its own log.
+        """
         return await self._offset_lookup.list_offset(
             lambda: self._replica(topic_partition, current_leader_epoch, leader_only),
             timestamp,
@@ -131,11 +136,11 @@ class ReplicaManager:
     async def epoch_end_offset(
         self, topic_partition: TopicPartition, epoch: int, current_leader_epoch: LeaderEpoch | None
     ) -> EpochEndOffsetOutcome:
-        """The end offset of an epoch in the leader's log (KIP-320). See `offset_lookup.epoch_end_offset`."""
-        found = self._replica(topic_partition, current_leader_epoch)
-        if isinstance(found, ErrorCode):
-            return EpochEndOffsetOutcome(found)
-        outcome, leader = epoch_end_offset(found, epoch), found.leader
+        """Returns the end offset of an epoch in the leader's log (KIP-320). See `offset_lookup.epoch_end_offset`."""
+        replica = self._replica(topic_partition, current_leader_epoch)
+        if isinstance(replica, ErrorCode):
+            return EpochEndOffsetOutcome(replica)
+        outcome, leader = epoch_end_offset(replica, epoch), replica.leader
         # The epoch may be that of a successor, and a consumer resets its offset if its epoch is unknown (rule 15).
         if leader is not None and epoch > leader.leader_epoch and not await self.reader.is_confirmed(leader):
             return EpochEndOffsetOutcome(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -144,15 +149,18 @@ class ReplicaManager:
     def _replica(
         self, topic_partition: TopicPartition, current_leader_epoch: LeaderEpoch | None, leader_only: bool = True
     ) -> Partition | ErrorCode:
-        found = self.partitions.leading(topic_partition.topic, None, topic_partition.partition, current_leader_epoch)
-        if isinstance(found, tuple):
-            return found[0]
-        if not leader_only and found is ErrorCode.NOT_LEADER_OR_FOLLOWER:
-            return self.partitions.get(*topic_partition) or found
-        return found
+        leading = self.partitions.leading(topic_partition.topic, None, topic_partition.partition, current_leader_epoch)
+        if isinstance(leading, tuple):
+            return leading[0]
+        if not leader_only and leading is ErrorCode.NOT_LEADER_OR_FOLLOWER:
+            return self.partitions.get(*topic_partition) or leading
+        return leading
 
     def active_producers(self, topic_partition: TopicPartition) -> list[tuple[int, ProducerEntry]] | ErrorCode:
-        """The producers that this broker's replica knows, with their state (KIP-664). It need not be the leader."""
+        """Returns the producers that this broker's replica knows, with their state (KIP-664).
+
+        It need not be the leader.
+        """
         partition = self.partitions.get(*topic_partition)
         if partition is None:
             return self.partitions.why_absent(topic_partition.topic, None, topic_partition.partition)
@@ -162,7 +170,7 @@ class ReplicaManager:
         return [(producer_id, entry) for producer_id in states if (entry := states.get(producer_id)) is not None]
 
     def with_open_transactions(self) -> list[TopicPartition]:
-        """The partitions that this broker leads and in which a transaction is open."""
+        """Returns the partitions that this broker leads and in which a transaction is open."""
         return [
             TopicPartition(*name)
             for name, partition in self.partitions.by_name.items()

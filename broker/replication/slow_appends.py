@@ -46,7 +46,7 @@ QueueName = tuple[str, int] | tuple[str, int, int]
 
 
 def queue_name(request: PartitionProduce, writer: TransactionWriter | None) -> QueueName:
-    """The queue in which a batch must wait, if it must."""
+    """Returns the queue in which a batch must wait, if it must."""
     if writer is None:
         return request.topic, request.partition
     return request.topic, request.partition, writer.producer_id
@@ -76,7 +76,7 @@ class AppendOne(Protocol):
         """Completes `future` with `outcomes` once the ISR has every batch in `waits`."""
 
     def topic_id_of(self, topic: str, partition: int) -> TopicId | None:
-        """The topic id of the local replica that has this name now."""
+        """Returns the topic id of the local replica that has this name now."""
 
 
 class SlowRequest:
@@ -103,13 +103,13 @@ class SlowRequest:
             self.future.set_result(self._outcomes)
 
     def wait_for_isr(self, waits: Sequence[Wait]) -> None:
-        """An expected batch was appended, and waits for the ISR."""
+        """Lets an expected batch wait for the ISR after it was appended."""
         waited: asyncio.Future[Outcomes] = asyncio.get_running_loop().create_future()
         waited.add_done_callback(self._one_less)
         self._appender.wait_for_isr(self._outcomes, waits, self._timeout_ms, waited)
 
     def decide(self, index: int, appended: Appended) -> None:
-        """An expected batch was appended or refused."""
+        """Records the outcome of an expected batch, which was appended or refused."""
         self._outcomes[index], leader, required = appended
         if leader is None or required is None:
             self._one_less()
@@ -140,7 +140,10 @@ class SlowAppend:
         parent.expect()
 
     def is_wanted(self, waiting_bytes: int) -> bool:
-        """False if the client has disconnected. But a client with acks=0 may rely on every batch that it has sent."""
+        """Returns False if the client has disconnected.
+
+        But a client with acks=0 may rely on every batch that it has sent.
+        """
         return not self._parent.future.cancelled() or (self._parent.acks == 0 and waiting_bytes <= ABANDONED_BYTES_MAX)
 
     def append(self, prepared: PreparedBatch | None) -> UnpreparedBatch | None:
@@ -199,7 +202,10 @@ class SlowAppends:
     """The queues of all partitions. One per broker. `in` tells if an append to a partition would have to wait."""
 
     def __init__(self, appender: AppendOne, joins: TransactionJoins | None = None, clock: Clock | None = None) -> None:
-        """`joins` asks the coordinators of transactions, if there are any. Timestamps are checked by `clock`."""
+        """Creates the queues.
+
+        `joins` asks the coordinators of transactions, if there are any. Timestamps are checked by `clock`.
+        """
         self._clock = clock
         self._appender = appender
         self._joins = joins

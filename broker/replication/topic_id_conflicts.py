@@ -23,18 +23,18 @@ class WrongTopicIdError(KafkaStorageError):
 
 
 def has_wrong_topic_id(logs: LogDirs, key: TopicIdPartition, image: MetadataImage, broker_id: BrokerId) -> bool:
-    """True if this log seems to be that of a replica of this broker, although it has another topic id."""
+    """Returns True if this log seems to be that of a replica of this broker, although it has another topic id."""
     log = logs.logs[key]
     topic = image.topics.get(log.topic_partition.topic)
     if topic is None or topic.topic_id == key.topic_id:
         return False
-    found = image.partition(topic.topic_id, key.partition)
+    partition = image.partition(topic.topic_id, key.partition)
     return (
-        found is not None
-        and broker_id in found.replicas
+        partition is not None
+        and broker_id in partition.replicas
         and log.size_bytes > 0
         and not logs.is_being_deleted(key)
-        and not is_earlier_topic(log.epoch_cache.latest_epoch, found.first_leader_epoch)
+        and not is_earlier_topic(log.epoch_cache.latest_epoch, partition.first_leader_epoch)
     )
 
 
@@ -53,7 +53,9 @@ def correct_topic_id(logs: LogDirs, local: LocalPartition, image: MetadataImage,
 def check_topic_id_conflict(
     logs: LogDirs, local: LocalPartition, image: MetadataImage, broker_id: BrokerId, problems: ReplicaProblems
 ) -> bool:
-    """Call this before the log of a replica is created. Returns True if that will set another log aside.
+    """Checks whether the partition's name belongs to a log with another topic id.
+
+    Call this before the log of a replica is created. Returns True if that will set another log aside.
 
     :raises WrongTopicIdError: the replica must wait; the problem was reported.
     """

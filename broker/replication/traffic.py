@@ -56,11 +56,11 @@ class Traffic:
         self.isr_expands = 0
 
     def of(self, topic: str) -> TopicTraffic:
-        """The counts of this topic. They begin at 0."""
-        found = self._topics.get(topic)
-        if found is None:
-            found = self._topics[topic] = TopicTraffic()
-        return found
+        """Returns the counts of this topic. They begin at 0."""
+        traffic = self._topics.get(topic)
+        if traffic is None:
+            traffic = self._topics[topic] = TopicTraffic()
+        return traffic
 
     def deleted(self, topic: str) -> None:
         """Forgets a topic. Its counts stay in the total, which must never decrease."""
@@ -72,7 +72,7 @@ class Traffic:
         yield from tuple(self._topics.items())
 
     def total(self) -> TopicTraffic:
-        """The counts over all topics."""
+        """Returns the counts over all topics."""
         total = TopicTraffic()
         for counts in (self._deleted, *self._topics.values()):
             total.add(counts)

@@ -28,12 +28,15 @@ CAUGHT_UP: Final = "CAUGHT_UP"
 
 
 def settings_line(properties: Mapping[str, str]) -> bytes:
-    """The first order."""
+    """Returns the order that gives a worker its settings."""
     return json.dumps(dict(properties)).encode() + b"\n"
 
 
 def log_level_line(logger: str, level: str | None) -> bytes:
-    """The third order. It is short enough for a pipe to take all of it or nothing."""
+    """Returns the order that changes a worker's log level.
+
+    It is short enough for a pipe to take all of it or nothing.
+    """
     return json.dumps({logger: level}).encode() + b"\n"
 
 

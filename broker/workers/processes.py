@@ -43,7 +43,7 @@ class Workers:
         log_dir_lost: bool = False,
         testing: Path | None = None,
     ) -> None:
-        """`properties` are the broker's settings. `on_end` is called when a worker has ended."""
+        """Prepares the workers. `properties` are the broker's settings. `on_end` is called when a worker has ended."""
         self._ids = worker_ids
         self._properties = properties
         self._on_end = on_end
@@ -98,7 +98,7 @@ class Workers:
                 logger.warning("worker_log_levels_not_changed broker=%d error=%s", worker_id, error)
 
     async def wait_until_serving(self) -> None:
-        """Never returns if a worker ends first; `on_end` says so."""
+        """Waits until all workers serve. It never returns if a worker ends first, which `on_end` reports."""
         while self._starting:
             await self._change()
 

@@ -23,22 +23,25 @@ NUM_WORKERS: Final = "num.workers"
 
 
 def worker_folder(log_dir: Path, number: int) -> Path:
-    """Where a worker keeps its partitions."""
+    """Returns where a worker keeps its partitions."""
     return log_dir / f"worker.{number}"
 
 
 def moved(address: Address, number: int) -> Address:
-    """The address of a worker. Port 0 stays, because the system chooses one then."""
+    """Returns the address of a worker. Port 0 stays, because the system chooses one then."""
     return address._replace(port=address.port and address.port + number)
 
 
 def moved_listeners(listeners: Mapping[str, Address], number: int) -> str:
-    """The listeners of a worker, as a configuration file has them."""
+    """Returns the listeners of a worker, as a configuration file has them."""
     return ",".join(f"{name}://{moved(address, number)}" for name, address in listeners.items())
 
 
 def check_workers(count: int, node_id: int, network: NodeNetwork, advertised: Mapping[str, Address]) -> None:
-    """:raises KafkaConfigurationError: the workers would have no ids, no certificate, or no addresses to advertise"""
+    """Checks that the broker can have this many workers.
+
+    :raises KafkaConfigurationError: the workers would have no ids, no certificate, or no addresses to advertise
+    """
     if count == 1:
         return
     if node_id >= WORKER_ID_STEP:

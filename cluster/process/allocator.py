@@ -27,8 +27,10 @@ _VARIABLES: Final = ("MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_", "MALLOC
 
 
 def keep_freed_memory() -> bool:
-    """Call this before the first thread is started. Returns True if it took effect: not with another C library, nor if
-    the environment sets these values.
+    """Tells the C allocator to keep freed memory for reuse.
+
+    Call this before the first thread is started. Returns True if it took effect: not with another C library, nor if the
+    environment sets these values.
     """
     mallopt = _function("mallopt")
     if mallopt is None or any(name in os.environ for name in _VARIABLES):

@@ -32,7 +32,7 @@ class BoundedLog:
         self._log(logging.WARNING, message, arguments)
 
     def exception(self, message: str, *arguments: object) -> None:
-        """With the traceback of the exception that is being handled."""
+        """Logs an error with the traceback of the exception that is being handled."""
         self._log(logging.ERROR, message, arguments, exc_info=True)
 
     def _log(self, level: int, message: str, arguments: tuple[object, ...], **options: Any) -> None:
@@ -50,7 +50,7 @@ class BoundedRecords(logging.Filter):
     """Bounds what a library writes to its own logger, such as gRPC a traceback for each damaged request."""
 
     def __init__(self, library: str, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        """Add it to a handler. Records of other loggers than `library` pass."""
+        """Creates the filter. Add it to a handler. Records of other loggers than `library` pass."""
         super().__init__()
         self._library = library
         self._monotonic_s = monotonic_s

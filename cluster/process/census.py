@@ -29,7 +29,9 @@ def log_census() -> None:
 
 
 def census(kinds: Iterable[str], allocated_blocks: int) -> str:
-    """`tasks=3 blocks=81234 kinds=Fetcher.run:2,serve:1`: the most frequent kinds first, the rest counted together.
+    """Returns a line such as `tasks=3 blocks=81234 kinds=Fetcher.run:2,serve:1`.
+
+    The most frequent kinds come first, and the rest are counted together.
 
     `kinds` has the qualified name of each task's coroutine; `allocated_blocks` comes from `sys.getallocatedblocks`.
     """
@@ -55,7 +57,7 @@ def table_sizes() -> Counter[str]:
 
 @cache
 def _slots(kind: type) -> tuple[str, ...] | None:
-    """The attributes that instances do not keep in a `__dict__`; None if the class is not Klamm's."""
+    """Returns the attributes that instances do not keep in a `__dict__`; None if the class is not Klamm's."""
     if not str(kind.__module__).startswith("klamm.") or issubclass(kind, type):
         return None
     names = (name for base in kind.__mro__ for name in getattr(base, "__slots__", ()))
@@ -63,7 +65,7 @@ def _slots(kind: type) -> tuple[str, ...] | None:
 
 
 def _largest(counts: Counter[str], shown_max: int) -> str:
-    ordered = sorted(counts.items(), key=lambda each: (-each[1], each[0]))
+    ordered = sorted(counts.items(), key=lambda counted: (-counted[1], counted[0]))
     words = [f"{name}:{count}" for name, count in ordered[:shown_max]]
     if rest := sum(count for _, count in ordered[shown_max:]):
         words.append(f"others:{rest}")

@@ -32,7 +32,7 @@ class Started(Coroutine[Any, Any, T]):
     __slots__ = ("_awaited", "_has_task", "_work")
 
     def __init__(self, work: Coroutine[Any, Any, T], awaited: asyncio.Future[Any] | None) -> None:
-        """`awaited` is what `work` has yielded: None in `asyncio.sleep(0)`."""
+        """Wraps a coroutine that has begun. `awaited` is what `work` has yielded: None in `asyncio.sleep(0)`."""
         self._work = work
         self._awaited = awaited
         self._has_task = False

@@ -74,7 +74,7 @@ class FileSystem(Protocol):
         """Returns None if there is no such file."""
 
     def is_same_file(self, descriptor: int, path: str) -> bool:
-        """False if the open file was deleted, or another one has taken its name."""
+        """Returns False if the open file was deleted, or another one has taken its name."""
 
     def set_modified(self, path: str, modified_ms: int) -> None:
         """Sets the time of a file's last change."""
@@ -143,10 +143,10 @@ class RealFileSystem:
 
     def status(self, path: str) -> FileStatus | None:
         try:
-            found = os.stat(path)
+            file_stat = os.stat(path)
         except FileNotFoundError:
             return None
-        return FileStatus(found.st_size, found.st_mtime_ns // 1_000_000)
+        return FileStatus(file_stat.st_size, file_stat.st_mtime_ns // 1_000_000)
 
     def is_same_file(self, descriptor: int, path: str) -> bool:
         try:
@@ -170,7 +170,7 @@ class RealFileSystem:
         shutil.rmtree(path)
 
     def lock(self, path: str, *, create: bool = True) -> int:
-        """The kernel releases the lock when the process ends.
+        """Locks a file. The kernel releases the lock when the process ends.
 
         Linux has two kinds of locks, and neither sees the other: Java takes those of `fcntl`, and many other
         programs those of `flock`. So this takes both. On other systems they see each other.
@@ -194,12 +194,15 @@ class RealFileSystem:
         return DiskSpace(usage.total, usage.free) if usage.total else None
 
     def file_id(self, path: str) -> str | None:
-        """The inode may be used again, but no program can set the time of its last change."""
+        """Returns a text that identifies a file.
+
+        The inode may be used again, but no program can set the time of its last change.
+        """
         try:
-            found = os.stat(path)
+            file_stat = os.stat(path)
         except FileNotFoundError:
             return None
-        return f"{found.st_ino}.{found.st_ctime_ns}"
+        return f"{file_stat.st_ino}.{file_stat.st_ctime_ns}"
 
     def boot_id(self) -> str | None:
         try:
@@ -210,7 +213,10 @@ class RealFileSystem:
 
 
 def _boot_id_of_macos() -> str | None:
-    """psutil has only the time of the boot, which changes when the clock is set."""
+    """Returns the id of the current boot on macOS.
+
+    psutil has only the time of the boot, which changes when the clock is set.
+    """
     import ctypes
 
     read = getattr(ctypes.CDLL(None), "sysctlbyname", None)
@@ -222,7 +228,7 @@ def _boot_id_of_macos() -> str | None:
 
 
 def is_out_of_space(error: OSError) -> bool:
-    """True if the disk is full, or the user's part of it."""
+    """Returns True if the disk is full, or the user's part of it."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
@@ -245,7 +251,7 @@ def user_of(path: str) -> str:
     for process in psutil.process_iter():
         with suppress(psutil.Error, OSError):  # it has ended, or belongs to another user
             paths = (file.path for file in process.open_files() if os.path.basename(file.path) == name)
-            if any(os.path.samefile(each, path) for each in paths):
+            if any(os.path.samefile(open_path, path) for open_path in paths):
                 return f"process {process.pid} ({process.name()})"
     return "another process"
 

@@ -54,7 +54,7 @@ def parse_meta_properties(text: str) -> dict[str, str]:
 
 
 def is_klamms(meta_properties: str) -> bool:
-    """True if a broker of Klamm has written this `meta.properties`."""
+    """Returns True if a broker of Klamm has written this `meta.properties`."""
     return meta_properties.startswith(f"{MARK}\n")
 
 
@@ -89,17 +89,17 @@ def describe_other_owner(files: Files, folder: str) -> str | None:
     if META_PROPERTIES in names:
         text = (files.read(f"{folder}/{META_PROPERTIES}") or b"").decode(errors="replace")
         return f"has the data of {describe_kafka(text) or 'a Klamm broker'}"
-    found = sorted(name for name in names if not _NO_DATA.fullmatch(name) and _is_data(files, f"{folder}/{name}"))
-    if not found:
+    data_names = sorted(name for name in names if not _NO_DATA.fullmatch(name) and _is_data(files, f"{folder}/{name}"))
+    if not data_names:
         return None
-    shown = ", ".join(found[:_NAMES_SHOWN]) + (", ..." if len(found) > _NAMES_SHOWN else "")
-    if any(_KAFKAS.fullmatch(name) for name in found):
+    shown = ", ".join(data_names[:_NAMES_SHOWN]) + (", ..." if len(data_names) > _NAMES_SHOWN else "")
+    if any(_KAFKAS.fullmatch(name) for name in data_names):
         return f"has partitions ({shown}) but no {META_PROPERTIES}, which would say whose they are"
     return f"has files that are not Klamm's ({shown})"
 
 
 def _is_data(files: Files, path: str) -> bool:
-    """False for an empty folder, and for the data folder of a worker or another role of this node."""
+    """Returns False for an empty folder, and for the data folder of a worker or another role of this node."""
     try:
         names = files.names(path)
     except PermissionError:

@@ -19,7 +19,10 @@ NEWEST_TRIED: Final = (1, 86)
 
 
 def read_without_pool(environment: MutableMapping[str, str], grpc_version: str) -> None:
-    """Call this before the first channel or server is made. Does nothing if the operator has set the variable."""
+    """Makes gRPC read its sockets without its pool of threads.
+
+    Call this before the first channel or server is made. Does nothing if the operator has set the variable.
+    """
     major, minor = grpc_version.split(".")[:2]
     if (int(major), int(minor)) <= NEWEST_TRIED:
         environment.setdefault(VARIABLE, WITHOUT_POOL)

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def hidden_package(name: str) -> Iterator[None]:
-    """Within this block, importing the package raises ImportError, unless the process has imported it already."""
+    """Makes an import of the package raise ImportError within the block, unless the process has imported it already."""
     if name in sys.modules:
         yield
         return

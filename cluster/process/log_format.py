@@ -57,8 +57,10 @@ def report_waiting(reason: str) -> None:
 
 
 def should_log(record: logging.LogRecord) -> bool:
-    """True if the record should be written. gRPC logs an error with a traceback if a client has gone before its
-    response was sent. This turns it into one line at level INFO.
+    """Returns True if the record should be written.
+
+    gRPC logs an error with a traceback if a client has gone before its response was sent. This turns it into one line
+    at level INFO.
     """
     error = record.exc_info[1] if record.exc_info else None
     if record.name == _GRPC_LOGGER and str(error).startswith(_RESPONSE_NOT_SENT):
@@ -75,7 +77,7 @@ class LineFormatter(logging.Formatter):
     """
 
     def __init__(self, node: str) -> None:
-        """`node` is "broker-1" or the like."""
+        """Creates the formatter. `node` is "broker-1" or the like."""
         super().__init__(f"%(asctime)s %(levelname)s node={node} %(name)s %(message)s")
 
     def formatMessage(self, record: logging.LogRecord) -> str:

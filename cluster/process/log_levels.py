@@ -25,7 +25,7 @@ LEVELS: Final = {
 
 
 def log_levels() -> dict[str, str]:
-    """The level in force for `root`, and for each logger and package in the order of their names."""
+    """Returns the level in force for `root`, and for each logger and package in the order of their names."""
     names = [ROOT, *sorted(logging.root.manager.loggerDict.copy())]  # other threads may import modules
     return {name: _name_of(logging.getLogger(name).getEffectiveLevel()) for name in names}
 

@@ -30,7 +30,7 @@ class LongLivedReplicas:
         gc.set_threshold(_NEW_OBJECTS_AT_START, *_THRESHOLDS[1:])
 
     def counted(self, replicas: int) -> None:
-        """Call this with the current number of replicas."""
+        """Freezes or unfreezes objects for the garbage collector, according to the current number of replicas."""
         if replicas < self._passed_over * 3 // 4:
             gc.unfreeze()
             gc.collect()

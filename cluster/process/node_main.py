@@ -102,7 +102,7 @@ ExitCodeOf = Callable[[Exception], int | None]
 
 
 def argument_parser(description: str) -> argparse.ArgumentParser:
-    """A parser with the options that every node has."""
+    """Returns a parser with the options that every node has."""
     parser = argparse.ArgumentParser(prog="klamm node start", description=description)
     parser.add_argument("--config", required=True, type=Path, metavar="F", help="the configuration file")
     parser.add_argument("--log-level", default="INFO", choices=("DEBUG", "INFO", "WARNING", "ERROR"))
@@ -212,7 +212,7 @@ async def _call_when_ready(node: Node, on_ready: Callable[[], None]) -> None:
 
 
 def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
-    """uvloop's if it is installed, else None: asyncio's own."""
+    """Returns uvloop's class of loops if it is installed, or else None for asyncio's own."""
     try:
         import uvloop
     except ImportError:

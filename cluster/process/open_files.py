@@ -34,7 +34,9 @@ def raise_open_files_limit() -> None:
 
 
 def grpc_connections_max() -> int | None:
-    """How many connections a broker accepts for gRPC: a quarter of the open files that it may have. None: no limit.
+    """Returns how many connections a broker accepts for gRPC: a quarter of the open files that it may have.
+
+    None: no limit.
 
     Attackers look like clients until the login. Without a limit, they could take all descriptors, and the
     logs and the Kafka clients would have none.
@@ -43,7 +45,7 @@ def grpc_connections_max() -> int | None:
 
 
 def node_connections_max() -> int | None:
-    """The same for a port where nodes serve each other: a sixteenth.
+    """Returns how many connections a port for other nodes accepts: a sixteenth of the open files.
 
     Attackers have no certificate, but they can connect, and then say nothing for a while.
     """
@@ -51,7 +53,9 @@ def node_connections_max() -> int | None:
 
 
 def waiting_logins_max() -> int | None:
-    """How many Kafka connections may wait for a place to log in, and how many for one to shake hands: an eighth."""
+    """Returns how many Kafka connections may wait for a place to log in, and how many for one to shake hands: an
+    eighth.
+    """
     return _part(8, _CONNECTIONS_MIN)
 
 

@@ -41,7 +41,10 @@ _SCALARS: Final = {
 
 
 def _message(package: str, name: str, *fields: str) -> DescriptorProto:
-    """Each field is written as in a .proto file. All that begin with "oneof" are in the same one."""
+    """Returns the descriptor of a message.
+
+    Each field is written as in a .proto file. All that begin with "oneof" are in the same one.
+    """
     message = DescriptorProto(name=name)
     for text in fields:
         *labels, kind, field_name, _, number = text.split()
@@ -190,8 +193,8 @@ class Reflection:
             elif kind == "file_containing_symbol":
                 _add_files(response, _find("FindFileContainingSymbol", request.file_containing_symbol))
             elif kind == "all_extension_numbers_of_type":
-                found = _find("FindMessageTypeByName", request.all_extension_numbers_of_type)
-                response.all_extension_numbers_response.base_type_name = found.full_name  # Klamm has no extensions
+                descriptor = _find("FindMessageTypeByName", request.all_extension_numbers_of_type)
+                response.all_extension_numbers_response.base_type_name = descriptor.full_name  # Klamm has no extensions
             else:
                 raise KeyError(kind)
         except KeyError:
@@ -201,7 +204,10 @@ class Reflection:
 
 
 def _find(method: str, name: str) -> Any:
-    """:raises KeyError: neither Klamm nor this module has it"""
+    """Looks up a descriptor by its name.
+
+    :raises KeyError: neither Klamm nor this module has it
+    """
     try:
         return getattr(_POOL, method)(name)
     except KeyError:
@@ -217,7 +223,9 @@ def _add_files(response: Any, file: FileDescriptor) -> None:
             if imported.name not in files:
                 files[imported.name] = imported
                 waiting.append(imported)
-    response.file_descriptor_response.file_descriptor_proto.extend(each.serialized_pb for each in files.values())
+    response.file_descriptor_response.file_descriptor_proto.extend(
+        descriptor.serialized_pb for descriptor in files.values()
+    )
 
 
 def add_standard_services(server: grpc.aio.Server, services: Iterable[str], health: Health | None = None) -> Health:

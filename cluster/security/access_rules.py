@@ -46,7 +46,7 @@ class _Index:
         self.lengths: tuple[int, ...] = ()  # of the prefixes, so that a look-up costs one step for each length
 
     def of(self, name: str) -> Iterator[AccessControlEntry]:
-        """The entries that apply to a resource."""
+        """Yields the entries that apply to a resource."""
         yield from self.literal.get(name, ())
         if name != ANYTHING:
             yield from self.literal.get(ANYTHING, ())
@@ -100,7 +100,7 @@ class AccessRules:
         *,
         without_entries: bool = False,
     ) -> bool:
-        """Whether `principal` may do this.
+        """Returns whether `principal` may do this.
 
         :param host: in the form of `normal_host`
         :param without_entries: the answer if no entry of anybody names the resource (allow.everyone.if.no.acl.found)
@@ -109,9 +109,9 @@ class AccessRules:
         if index is None:
             return without_entries
         allowing = _INCLUDED.get(operation) or (operation, Operation.ALL)
-        allowed = found = False
+        allowed = has_entries = False
         for entry in index.of(name):
-            found = True
+            has_entries = True
             if not _is_for(entry, principal, host):
                 continue
             if entry.permission is Permission.DENY:
@@ -119,12 +119,12 @@ class AccessRules:
                     return False
             elif entry.operation in allowing:
                 allowed = True
-        return allowed if found else without_entries
+        return allowed if has_entries else without_entries
 
     def allows_any(
         self, principal: str, host: str, operation: Operation, resource_type: ResourceType, *, without_entries: bool
     ) -> bool:
-        """Whether there can be a resource of this type with which `principal` may do this (KIP-679)."""
+        """Returns whether there can be a resource of this type with which `principal` may do this (KIP-679)."""
         index = self._by_type.get(resource_type)
         if index is None:
             return without_entries
@@ -145,7 +145,7 @@ class AccessRules:
         return without_entries or any(not any(_covers(no, yes) for no in denied) for yes in allowed)
 
     def matching(self, chosen: AccessControlFilter) -> Iterator[AccessControlEntry]:
-        """The entries that a filter means, in the order in which they were added."""
+        """Yields the entries that a filter means, in the order in which they were added."""
         return (entry for entry in self.entries if chosen.matches(entry))
 
 
@@ -160,7 +160,7 @@ def _covers_all(denial: AccessControlEntry) -> bool:
 
 
 def _covers(denial: AccessControlEntry, permission: AccessControlEntry) -> bool:
-    """True if the denial takes back everything that the permission gives."""
+    """Returns True if the denial takes back everything that the permission gives."""
     if denial.pattern_type is PatternType.PREFIXED:
         return not _covers_all(permission) and permission.name.startswith(denial.name)
     return permission.pattern_type is PatternType.LITERAL and permission.name == denial.name

@@ -41,7 +41,7 @@ __all__ = [
 
 @lru_cache(maxsize=1000)
 def normal_host(host: str) -> str:
-    """An address in the one form in which hosts are compared: "/::FFFF:10.0.0.1" and "10.0.0.1" are the same."""
+    """Returns an address in the one form in which hosts are compared: "/::FFFF:10.0.0.1" and "10.0.0.1" are the same."""
     text = host.removeprefix("/").partition("%")[0]
     try:
         address = ipaddress.ip_address(text)
@@ -53,7 +53,10 @@ def normal_host(host: str) -> str:
 
 @lru_cache(maxsize=10_000)
 def is_in_network(host: str, pattern: str) -> bool:
-    """Whether `pattern` is a network such as 10.0.0.0/8 that has this host. `host` has the form of `normal_host`."""
+    """Returns whether `pattern` is a network such as 10.0.0.0/8 that has this host.
+
+    `host` has the form of `normal_host`.
+    """
     network = network_of(pattern)
     try:
         return network is not None and ipaddress.ip_address(host) in network

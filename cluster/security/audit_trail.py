@@ -43,7 +43,10 @@ class AuditTrail:
         self._left_out = 0
 
     def denied(self, question: Question, now_ms: int) -> None:
-        """:param now_ms: monotonic"""
+        """Logs a denial, unless the same one or too many others were logged recently.
+
+        :param now_ms: monotonic
+        """
         if now_ms >= self._ends_ms:
             if self._left_out:
                 logger.info("access_denials_not_logged count=%d", self._left_out)
@@ -57,13 +60,13 @@ class AuditTrail:
         _log(logging.INFO, "access_denied", question)
 
     def allowed(self, question: Question) -> None:
-        """Only for those who look for a mistake in their ACLs: at level DEBUG, as in Kafka."""
+        """Logs a permission at level DEBUG, as Kafka does. It helps to find a mistake in the ACLs."""
         if logger.isEnabledFor(logging.DEBUG):
             _log(logging.DEBUG, "access_allowed", question)
 
     @staticmethod
     def credentials_exported(principal: str, host: str, count: int) -> None:
-        """Somebody has read what is stored of passwords. Always logged: only super users can."""
+        """Logs that somebody has read the stored credentials. Always logged: only super users can."""
         logger.info("credentials_exported principal=%s host=%s count=%d", _quoted(principal), host, count)
 
 
@@ -77,7 +80,10 @@ def log_change(principal: str, host: str, kind: str, fields: Mapping[str, object
 
 
 def shown_value(key: str, value: str) -> str:
-    """The value of a setting as the log may show it. It goes by the name, so that no new secret is shown by default."""
+    """Returns the value of a setting as the log may show it.
+
+    It goes by the name, so that no new secret is shown by default.
+    """
     return "(hidden)" if _MAY_BE_SECRET.search(key) else value
 
 
@@ -95,5 +101,5 @@ def _log(level: int, event: str, question: Question) -> None:
 
 
 def _quoted(text: str) -> str:
-    """In quotes, so that no name can look like another field of the line."""
+    """Returns the text in quotes, so that no name can look like another field of the line."""
     return repr(text if len(text) <= _TEXT_LENGTH_MAX else f"{text[:_TEXT_LENGTH_MAX]}...")

@@ -26,7 +26,7 @@ def _parse_authorizer(text: str) -> str:
 
 
 def listed_users(text: str) -> tuple[str, ...]:
-    """The entries of `super.users`."""
+    """Returns the entries of `super.users`."""
     return tuple(user.strip() for user in text.split(";") if user.strip())
 
 
@@ -71,7 +71,7 @@ class Authorization:
         resource_type: ResourceType,
         name: str,
     ) -> bool:
-        """Whether `principal`, who connects from `host` (see `normal_host`), may do this."""
+        """Returns whether `principal`, who connects from `host` (see `normal_host`), may do this."""
         if not self.enabled or principal in self.super_users:
             return True
         return rules.allows(
@@ -81,14 +81,14 @@ class Authorization:
     def allows_any(
         self, rules: AccessRules, principal: str, host: str, operation: Operation, resource_type: ResourceType
     ) -> bool:
-        """Whether there can be a resource of this type with which `principal` may do this (KIP-679)."""
+        """Returns whether there can be a resource of this type with which `principal` may do this (KIP-679)."""
         if not self.enabled or principal in self.super_users:
             return True
         return rules.allows_any(principal, host, operation, resource_type, without_entries=self.allows_without_entries)
 
 
 def authorization_remarks(values: ConfigValues) -> Iterator[str]:
-    """The lines to log about these settings."""
+    """Yields the lines to log about these settings."""
     entries, everyone = values[key_of(Authorization, "super_users")], key_of(Authorization, "allows_without_entries")
     for entry in filterfalse(_is_user, entries):
         yield f"super.users: {entry!r} grants nothing; write User:<name>, and separate users by semicolons"

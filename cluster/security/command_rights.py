@@ -57,7 +57,7 @@ class MissingRight(NamedTuple):
 
 
 def missing_right(command: Command, image: MetadataImage, authorization: Authorization) -> MissingRight | None:
-    """The first right that the command needs and its principal lacks; None if it may be carried out."""
+    """Returns the first right that the command needs and its principal lacks; None if it may be carried out."""
     if not command.principal or not authorization.enabled:
         return None
     rules = image.access_rules

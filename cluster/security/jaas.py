@@ -41,7 +41,7 @@ class LoginModule:
 
 
 def parse_modules(text: str) -> tuple[LoginModule, ...]:
-    """The entries of a setting.
+    """Returns the entries of a setting.
 
     :raises ValueError: it has another form
     """
@@ -53,7 +53,7 @@ def parse_modules(text: str) -> tuple[LoginModule, ...]:
 
 
 def parse_sections(text: str) -> dict[str, tuple[LoginModule, ...]]:
-    """The entries of a file by the names of its sections.
+    """Returns the entries of a file by the names of its sections.
 
     :raises ValueError: it has another form
     """
@@ -70,16 +70,18 @@ def parse_sections(text: str) -> dict[str, tuple[LoginModule, ...]]:
 
 
 def modules_text(modules: Iterable[LoginModule]) -> str:
-    """The value of a setting with these entries."""
+    """Returns the value of a setting with these entries."""
     return " ".join(
-        " ".join((each.name, "required", *(f"{_quoted(key)}={_quoted(value)}" for key, value in each.options.items())))
+        " ".join(
+            (module.name, "required", *(f"{_quoted(key)}={_quoted(value)}" for key, value in module.options.items()))
+        )
         + ";"
-        for each in modules
+        for module in modules
     )
 
 
 def plain_users(modules: Iterable[LoginModule]) -> dict[str, str]:
-    """The passwords of those who may log in by PLAIN, by their names."""
+    """Returns the passwords of those who may log in by PLAIN, by their names."""
     return {
         key.removeprefix(_USER_PREFIX): password
         for module in modules
@@ -90,7 +92,7 @@ def plain_users(modules: Iterable[LoginModule]) -> dict[str, str]:
 
 
 def plain_module(users: Mapping[str, str], **more: str) -> LoginModule:
-    """The entry for these users with their passwords, and with further options."""
+    """Returns the entry for these users with their passwords, and with further options."""
     return LoginModule(PLAIN_MODULE, more | {f"{_USER_PREFIX}{user}": password for user, password in users.items()})
 
 
@@ -103,19 +105,19 @@ def _tokens(text: str) -> deque[_Token]:
     tokens: deque[_Token] = deque()
     position = 0
     while position < len(text):
-        found = _TOKEN.match(text, position)
-        if found is None:
+        match = _TOKEN.match(text, position)
+        if match is None:
             raise ValueError("has a quotation mark without an end")
-        position = found.end()
-        if found["quote"]:
-            tokens.append(_Token(_ESCAPE.sub(_unescaped, found["text"]), False))
-        elif found["sign"] or found["word"]:
-            tokens.append(_Token(found[0], bool(found["sign"])))
+        position = match.end()
+        if match["quote"]:
+            tokens.append(_Token(_ESCAPE.sub(_unescaped, match["text"]), False))
+        elif match["sign"] or match["word"]:
+            tokens.append(_Token(match[0], bool(match["sign"])))
     return tokens
 
 
-def _unescaped(found: re.Match[str]) -> str:
-    return chr(int(found[1], 8)) if found[1][0] in "01234567" else _ESCAPED.get(found[1], found[1])
+def _unescaped(match: re.Match[str]) -> str:
+    return chr(int(match[1], 8)) if match[1][0] in "01234567" else _ESCAPED.get(match[1], match[1])
 
 
 def _quoted(text: str) -> str:
@@ -135,7 +137,7 @@ def _module(tokens: deque[_Token]) -> LoginModule:
 
 
 def _take(tokens: deque[_Token], sign: str = "") -> str:
-    """The next token, which must be this sign, or without one a word or a quoted text."""
+    """Returns the next token, which must be this sign, or without one a word or a quoted text."""
     if not tokens or (tokens[0] != (sign, True) if sign else tokens[0].is_sign):
         raise ValueError(_FORM)
     return tokens.popleft().text

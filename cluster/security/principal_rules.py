@@ -29,13 +29,13 @@ class PrincipalRule:
     case: str = ""  # "L", "U", or "" to keep it
 
     def apply(self, subject: str) -> str | None:
-        """The name, or None if the pattern does not match."""
+        """Returns the name, or None if the pattern does not match."""
         if self.pattern is None:
             return subject
-        found = _compile(self.pattern).fullmatch(subject)
-        if found is None:
+        match = _compile(self.pattern).fullmatch(subject)
+        if match is None:
             return None
-        name = _REFERENCE.sub(lambda reference: _expanded(reference, found), self.replacement)
+        name = _REFERENCE.sub(lambda reference: _expanded(reference, match), self.replacement)
         return name.lower() if self.case == "L" else name.upper() if self.case == "U" else name
 
 
@@ -50,18 +50,18 @@ def parse_principal_rules(text: str) -> tuple[PrincipalRule, ...]:
     rules: list[PrincipalRule] = []
     position = 0
     while position < len(text.rstrip()):
-        found = _RULE.match(text, position)
-        if found is None:
+        match = _RULE.match(text, position)
+        if match is None:
             raise ValueError("must be DEFAULT or RULE:pattern/replacement/, with L or U behind it, separated by commas")
-        if found[1] is not None:
-            _check(found[1])
-        rules.append(PrincipalRule(found[1], found[2] or "", found[3] or ""))
-        position = found.end()
+        if match[1] is not None:
+            _check(match[1])
+        rules.append(PrincipalRule(match[1], match[2] or "", match[3] or ""))
+        position = match.end()
     return tuple(rules) or DEFAULT_RULES
 
 
 def user_name(rules: tuple[PrincipalRule, ...], subject: str) -> str | None:
-    """The name for a subject, or None if no rule matches: such a client is refused."""
+    """Returns the name for a subject, or None if no rule matches: such a client is refused."""
     if len(subject) > _BACKTRACKING_LENGTH_MAX and any(_LOOKS_AROUND.search(rule.pattern or "") for rule in rules):
         return None  # to skip a rule could give the name of another one
     return next((name for rule in rules if (name := rule.apply(subject)) is not None), None)
@@ -88,12 +88,15 @@ def _compile(pattern: str) -> Any:
     return re2.compile(pattern, options)
 
 
-def _expanded(reference: re.Match[str], found: Any) -> str:
-    """A group for `$1`. A number that is too large is shortened, as in Java: `$12` can be group 1 and a 2."""
+def _expanded(reference: re.Match[str], match: Any) -> str:
+    """Returns the text for a reference such as `$1`.
+
+    A number that is too large is shortened, as in Java: `$12` can be group 1 and a 2.
+    """
     if reference[1] is not None:
         return reference[1]
-    digits, count = reference[2], len(found.groups())
+    digits, count = reference[2], len(match.groups())
     for length in range(len(digits), 0, -1):
         if int(digits[:length]) <= count:
-            return (found.group(int(digits[:length])) or "") + digits[length:]
+            return (match.group(int(digits[:length])) or "") + digits[length:]
     return reference[0]

@@ -45,7 +45,7 @@ def entity_parts(entity: QuotaEntity) -> list[security_pb2.QuotaEntityPart]:
 
 
 def quota_of_client(quotas: Quotas, user: str, client_id: str, key: str) -> tuple[QuotaEntity, float] | None:
-    """The limit that applies to a client, and who shares it; None: no limit.
+    """Returns the limit that applies to a client, and who shares it; None: no limit.
 
     A default is a limit for each user or client id, not for all of them together, so it returns their own names.
 
@@ -84,7 +84,7 @@ class ConnectionRates:
                 self._rates[host] = min(limit, self._rates.get(host, limit))
 
     def of(self, host: str) -> float | None:
-        """None: no limit. `host` has the form of `normal_host`."""
+        """Returns the limit for a host, or None if it has none. `host` has the form of `normal_host`."""
         return self._rates.get(host, self._rates.get(None))
 
 

@@ -46,12 +46,14 @@ class SampledRate:
         return 1000 * self._sum / self._length_ms(now_ms)
 
     def pause_ms(self, limit: float, now_ms: int) -> int:
-        """How long to use nothing until the rate is down to the limit, which is greater than 0; 0 if it is not over."""
+        """Returns how long to use nothing until the rate is down to the limit, which is greater than 0; 0 if it is not
+        over.
+        """
         self._forget(now_ms)
         return _whole_ms(1000 * self._sum / limit - self._length_ms(now_ms))
 
     def is_forgotten(self, now_ms: int) -> bool:
-        """True if it is like a new one."""
+        """Returns True if it is like a new one."""
         self._forget(now_ms)
         return not self._windows
 
@@ -63,7 +65,10 @@ class SampledRate:
             self._sum = 0.0  # without what is lost when fractions are added and taken away
 
     def _length_ms(self, now_ms: int) -> float:
-        """At least ten windows, even if the client has just begun: its first request would be too much otherwise."""
+        """Returns the time over which the rate is measured.
+
+        It is at least ten windows, even if the client has just begun: its first request would be too much otherwise.
+        """
         least = (WINDOWS - 1) * WINDOW_MS
         if not self._windows:
             return least
@@ -82,15 +87,15 @@ class TokenBucket:
         self._at_ms = 0
 
     def pause_ms(self, rate: float, now_ms: int) -> int:
-        """How long to wait until something is left; 0: there is."""
+        """Returns how long to wait until tokens are left; 0 if there are some now."""
         return _whole_ms(-self._refilled(rate, now_ms) / rate * 1000)
 
     def take(self, amount: float, rate: float, now_ms: int) -> None:
-        """May take more than is left: then the next one waits longer."""
+        """Takes tokens. If it takes more than are left, the next caller waits longer."""
         self._tokens = self._refilled(rate, now_ms) - amount
 
     def is_full(self, rate: float, now_ms: int) -> bool:
-        """True if it is like a new one."""
+        """Returns True if it is like a new one."""
         return self._refilled(rate, now_ms) >= rate * WINDOWS * WINDOW_MS / 1000
 
     def _refilled(self, rate: float, now_ms: int) -> float:

@@ -67,7 +67,7 @@ class ScramCredential:
     def of_salted_password(
         cls, user: str, mechanism: ScramMechanism, salted_password: bytes, salt: bytes, iterations: int
     ) -> ScramCredential:
-        """From what clients send with AlterUserScramCredentials."""
+        """Builds a credential from what clients send with AlterUserScramCredentials."""
         client_key = hmac.digest(salted_password, b"Client Key", mechanism.digest)
         return cls(
             user=user,
@@ -80,7 +80,10 @@ class ScramCredential:
 
     @classmethod
     def from_message(cls, message: security_pb2.ScramCredential) -> ScramCredential:
-        """:raises ValueError: a mechanism that this version does not know"""
+        """Reads a credential from its Protobuf message.
+
+        :raises ValueError: a mechanism that this version does not know
+        """
         return cls(
             message.user,
             ScramMechanism(message.mechanism),

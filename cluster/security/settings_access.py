@@ -38,7 +38,9 @@ class FurtherRight(NamedTuple):
 
 
 def settings_resource(config_resource_type: int, name: str) -> tuple[ResourceType, str]:
-    """The resource that an ACL for these settings names. Those of brokers, and of unknown types, belong to the cluster.
+    """Returns the resource that an ACL for these settings names.
+
+    Those of brokers, and of unknown types, belong to the cluster.
 
     :param config_resource_type: Kafka's number, which is not that of the resource type in an ACL
     """
@@ -50,7 +52,8 @@ def settings_resource(config_resource_type: int, name: str) -> tuple[ResourceTyp
 
 
 def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iterator[FurtherRight]:
-    """The rights that a change of settings needs besides AlterConfigs, because it does more than that right names.
+    """Yields the rights that a change of settings needs besides AlterConfigs, because it does more than that right
+    names.
 
     Kafka asks for none of them. There, whoever may set quotas can also give a super user a password.
     """
@@ -62,7 +65,7 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
             yield FurtherRight(*on_cluster, "To change settings of TLS or SASL, you need Alter on the cluster")
     elif kind == CONFIG_RESOURCE_BROKER_LOGGER and audit_trail.logger.name in names:
         yield FurtherRight(*on_cluster, "To change the level of the audit trail, you need Alter on the cluster")
-    elif kind == CONFIG_RESOURCE_TOPIC and any(each.name == BINDING and each.value for each in resource.configs):
+    elif kind == CONFIG_RESOURCE_TOPIC and any(config.name == BINDING and config.value for config in resource.configs):
         refusal = f"To set {BINDING}, you need Write on the topic that gets the records"
         yield FurtherRight(Operation.WRITE, ResourceType.TOPIC, target_name(resource.resource_name), refusal)
     elif kind == CONFIG_RESOURCE_GROUP:

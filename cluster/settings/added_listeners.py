@@ -31,7 +31,7 @@ _WITHOUT_TLS: Final = {"sasl.plain.without.tls.enable": "true"}
 class AddedListeners:
     """Changes the parts of a file that it is given. Listeners have their host and port, by name."""
 
-    found: dict[str, str]
+    settings: dict[str, str]
     listeners: dict[str, tuple[str, str]]
     advertised: dict[str, tuple[str, str]]
     protocols: dict[str, str]
@@ -50,23 +50,25 @@ class AddedListeners:
             who = "Klamm's own clients" if hides_grpc else "other brokers and Klamm's own clients"
             where = f"port {port} of this machine" if hides_grpc else f"port {port}"
             self.remarks.append(f"{who} connect to {where}; to change it, add {GRPC_LISTENER}://host:port to listeners")
-        has_protection, has_sockets = is_protected(self.found, NodeRole.BROKER), SOCKET_DIR.name in self.found
+        has_protection, has_sockets = is_protected(self.settings, NodeRole.BROKER), SOCKET_DIR.name in self.settings
         needs_nodes = (hides_grpc or has_protection) and not has_sockets
         if needs_nodes and inner in clients and NODES_LISTENER not in self.listeners:
             port = self._add_beside(inner, NODES_LISTENER, is_local=False)
             self.remarks.append(f"other brokers connect to port {port}; to change it, add {NODES_LISTENER}://host:port")
         if hides_grpc and (NODES_LISTENER in self.listeners or is_sole_voter):  # no broker elsewhere needs it
             self.advertised.setdefault(GRPC_LISTENER, self.listeners[GRPC_LISTENER])
-        is_for_clients_only = has_protection or has_sockets or KEY_STORE.name in self.found
+        is_for_clients_only = has_protection or has_sockets or KEY_STORE.name in self.settings
         if hides_grpc and is_for_clients_only and all(map(self._needs_login, clients)):
             self._require_login(model)
 
     def _add_beside(self, kafka: str, name: str, *, is_local: bool) -> str:
         """Adds a listener at the hosts of another, or on loopback. Returns its port, which no other listener has."""
         host, port = self.listeners[kafka]
-        taken = {each for _, each in self.listeners.values()}
+        taken = {taken_port for _, taken_port in self.listeners.values()}
         higher = range(int(port) + _PORTS_ABOVE[name], PORT_MAX + 1) if port.isdecimal() else ()
-        own_port = port if port == "0" else next((each for each in map(str, higher) if each not in taken), "")
+        own_port = (
+            port if port == "0" else next((candidate for candidate in map(str, higher) if candidate not in taken), "")
+        )
         if not own_port:
             raise KafkaConfigurationError(f"listeners: add {name}://host:port; brokers use it for replication")
         self.listeners[name] = (LOOPBACK_HOST if is_local else host, own_port)
@@ -76,16 +78,19 @@ class AddedListeners:
         return own_port
 
     def _require_login(self, model: str) -> None:
-        """Other accounts and containers may share this machine. GRPC has TLS only to ask them for certificates."""
+        """Gives the added gRPC listener the login of the listener `model`.
+
+        Other accounts and containers may share this machine. GRPC has TLS only to ask them for certificates.
+        """
         if GRPC_LISTENER in self.protocols:
             return
         has_tls = self._needs_certificate(model)
         protocol = self.protocols[GRPC_LISTENER] = self._protocol(model) if has_tls else "SASL_PLAINTEXT"
         source, skipped = _prefix(model), ("max.", *(() if has_tls else ("ssl.",)))
-        own = {key.removeprefix(source): value for key, value in self.found.items() if key.startswith(source)}
+        own = {key.removeprefix(source): value for key, value in self.settings.items() if key.startswith(source)}
         own = {key: value for key, value in own.items() if not key.startswith(skipped)}
         for key, value in (own | (_WITH_TLS if has_tls else _WITHOUT_TLS)).items():
-            self.found.setdefault(_prefix(GRPC_LISTENER) + key, value)
+            self.settings.setdefault(_prefix(GRPC_LISTENER) + key, value)
         self.remarks.append(f"Klamm's own clients log in as at {model}, with the protocol {protocol}")
 
     def _protocol(self, name: str) -> str:
@@ -95,8 +100,8 @@ class AddedListeners:
         return self._protocol(name).startswith("SASL") or self._needs_certificate(name)
 
     def _needs_certificate(self, name: str) -> bool:
-        general = self.found.get(CLIENT_AUTH.name, "") if self._protocol(name) == "SSL" else ""
-        client_auth = self.found.get(_prefix(name) + CLIENT_AUTH.name, general)
+        general = self.settings.get(CLIENT_AUTH.name, "") if self._protocol(name) == "SSL" else ""
+        client_auth = self.settings.get(_prefix(name) + CLIENT_AUTH.name, general)
         return self._protocol(name).endswith("SSL") and client_auth.lower() == "required"
 
 

@@ -59,10 +59,10 @@ class CipherSuites:
     @property
     def remarks(self) -> list[str]:
         """Where the listener differs from the list."""
-        found = [f"these are not safe, and are not offered: {', '.join(self.left_out)}"] if self.left_out else []
+        remarks = [f"these are not safe, and are not offered: {', '.join(self.left_out)}"] if self.left_out else []
         if self.of_tls_1_3 and _PREFERRED not in self.of_tls_1_3:
-            found.append(f"{_PREFERRED}, which is stronger, is accepted as well")
-        return found
+            remarks.append(f"{_PREFERRED}, which is stronger, is accepted as well")
+        return remarks
 
     def configure(self, context: ssl.SSLContext) -> None:
         """Makes a server's context refuse all others."""
@@ -87,8 +87,8 @@ def _refusing(refused: frozenset[str]) -> type[ssl.SSLObject]:
 
 
 def _openssl_name(name: str) -> str | None:
-    found = _JAVA_SUITE.fullmatch(name)
-    if found is None:
+    match = _JAVA_SUITE.fullmatch(name)
+    if match is None:
         return None if name.startswith(("TLS_", "SSL_")) else name
-    exchange = found["exchange"].replace("_", "-")
-    return f"{exchange}-AES{found['bits']}-GCM-SHA{found[3]}" if found["bits"] else f"{exchange}-CHACHA20-POLY1305"
+    exchange = match["exchange"].replace("_", "-")
+    return f"{exchange}-AES{match['bits']}-GCM-SHA{match[3]}" if match["bits"] else f"{exchange}-CHACHA20-POLY1305"

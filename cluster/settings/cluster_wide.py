@@ -66,14 +66,14 @@ OF_A_CONTROLLER: Final = ConfigDefinition(keys_of(ControllersClusterWideConfig))
 
 
 def given_texts(definition: ConfigDefinition, values: ConfigValues) -> dict[str, str]:
-    """The settings of `definition` that a file has, each in its usual spelling."""
+    """Returns the settings of `definition` that a file has, each in its usual spelling."""
     return {name: text_of(values[key]) for name, key in definition.keys.items() if values.is_given(key)}
 
 
 def combined(files: Iterable[Mapping[str, str]]) -> dict[str, str]:
-    """One value for each setting that a file has. Where they differ, it is the largest number, or `false`."""
+    """Returns one value for each setting that a file has. Where they differ, it is the largest number, or `false`."""
     texts: dict[str, list[str]] = {}
     for file in files:
         for name, text in file.items():
             texts.setdefault(name, []).append(text)
-    return {name: max(each, key=int) if each[0].isdecimal() else min(each) for name, each in texts.items()}
+    return {name: max(values, key=int) if values[0].isdecimal() else min(values) for name, values in texts.items()}

@@ -65,6 +65,9 @@ class ConfigErrors:
         return cast(T, None)
 
     def check(self) -> None:
-        """:raises KafkaConfigurationError: there are errors; names all of them"""
+        """Raises the collected errors, if there are any.
+
+        :raises KafkaConfigurationError: there are errors; names all of them
+        """
         if self._messages:
             raise AlreadyReportedError("\n".join(self._messages))

@@ -34,23 +34,23 @@ def parse_jaas(text: str) -> str:
     return text
 
 
-def read_jaas_file(found: dict[str, str], listeners: Iterable[str], remarks: list[str]) -> None:
+def read_jaas_file(settings: dict[str, str], listeners: Iterable[str], remarks: list[str]) -> None:
     """Replaces the path of the file by a setting for each of these listeners, which use SASL.
 
     As in Kafka, a setting for one mechanism of a listener takes precedence over the file, and no other does.
 
     :raises KafkaConfigurationError: the file cannot be read, or is not valid
     """
-    path, names = found.pop(JAAS_FILE, ""), [name.lower() for name in listeners]
+    path, names = settings.pop(JAAS_FILE, ""), [name.lower() for name in listeners]
     if not path or not names:
         return
     try:
         sections = parse_sections(Path(path).read_text(encoding="utf-8"))
         for name in names:
             if modules := sections.get(f"{name}.{_SECTION}") or sections.get(_SECTION):
-                found[f"listener.name.{name}.{JAAS_CONFIG}"] = _setting(modules)
+                settings[f"listener.name.{name}.{JAAS_CONFIG}"] = _setting(modules)
     except OSError as error:
-        own = [key for key in found if key.endswith(JAAS_CONFIG)]
+        own = [key for key in settings if key.endswith(JAAS_CONFIG)]
         if all(any(key.startswith(f"listener.name.{name}.") for key in own) for name in names):
             remarks.append(f"{JAAS_FILE}={path} has no effect: {error.strerror}")  # Kafka would not read it either
             return
@@ -64,8 +64,11 @@ def read_jaas_file(found: dict[str, str], listeners: Iterable[str], remarks: lis
 
 
 def _setting(modules: Iterable[LoginModule]) -> str:
-    """The module for Kerberos is left out: logins by GSSAPI are refused anyway."""
-    text = modules_text(each for each in modules if not each.name.endswith(_KERBEROS_MODULE))
+    """Returns the value of a JAAS setting with these modules.
+
+    The module for Kerberos is left out: logins by GSSAPI are refused anyway.
+    """
+    text = modules_text(module for module in modules if not module.name.endswith(_KERBEROS_MODULE))
     if "${" in text:  # taken as it is, it would be a password that is easy to guess
         raise ValueError(f"Klamm fills in no properties of Java; write the values, or use providers in {JAAS_CONFIG}")
     return parse_jaas(text)

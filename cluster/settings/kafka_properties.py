@@ -77,71 +77,73 @@ def from_kafka(properties: Mapping[str, str], roles: frozenset[str], errors: Con
     :raises KafkaConfigurationError: a setting of Kafka has a value that Klamm cannot follow
     """
     collected = ConfigErrors() if errors is None else errors
-    found = with_provided_values(properties, collected)
-    if found.get("broker.id") == "-1":  # Kafka's default
-        del found["broker.id"]
-    found.update((name, _NO_LIMIT) for name in _UNLIMITED if found.get(name) == "-1")
-    remarks = ["broker.id is deprecated, as in Apache Kafka 4.4: use node.id"] if "broker.id" in found else []
+    settings = with_provided_values(properties, collected)
+    if settings.get("broker.id") == "-1":  # Kafka's default
+        del settings["broker.id"]
+    settings.update((name, _NO_LIMIT) for name in _UNLIMITED if settings.get(name) == "-1")
+    remarks = ["broker.id is deprecated, as in Apache Kafka 4.4: use node.id"] if "broker.id" in settings else []
     for kafkas, own in _RENAMED.items():
-        if kafkas in found:
-            value = found.pop(kafkas)
+        if kafkas in settings:
+            value = settings.pop(kafkas)
             with collected.about():
-                if kafkas == "broker.id" and found.get(own, value) != value:
-                    raise KafkaConfigurationError(f"{kafkas}={value}, but {own}={found[own]}: remove one of them")
-            found.setdefault(own, value)
+                if kafkas == "broker.id" and settings.get(own, value) != value:
+                    raise KafkaConfigurationError(f"{kafkas}={value}, but {own}={settings[own]}: remove one of them")
+            settings.setdefault(own, value)
     if "broker" in roles:
-        _translate_times(found, collected)
+        _translate_times(settings, collected)
     with collected.about(*_OF_LISTENERS):
-        _translate_listeners(found, roles, remarks)
+        _translate_listeners(settings, roles, remarks)
     for name in _OF_LISTENERS & collected.faulty:
-        found.pop(name, None)
+        settings.pop(name, None)
     with collected.about(_VOTERS, _SERVERS):
-        _check_quorum_is_named(found)
-    _translate_quorum(found, roles)
+        _check_quorum_is_named(settings)
+    _translate_quorum(settings, roles)
     if errors is None:
         collected.check()
-    return Translation(found, tuple(remarks))
+    return Translation(settings, tuple(remarks))
 
 
-def _translate_times(found: dict[str, str], errors: ConfigErrors) -> None:
+def _translate_times(settings: dict[str, str], errors: ConfigErrors) -> None:
     for own, others in _TIMES:
         for name, unit_ms in others:
-            text = found.pop(name, None)
-            if text is None or own in found:
+            text = settings.pop(name, None)
+            if text is None or own in settings:
                 continue
             with errors.about():
                 if not _NUMBER.fullmatch(text):
                     raise KafkaConfigurationError(f"{name}={text}: must be a whole number")
-                found[own] = text if text.startswith("-") else str(int(text) * unit_ms)
+                settings[own] = text if text.startswith("-") else str(int(text) * unit_ms)
 
 
 # --- listeners -----------------------------------------------------------------------------------------------------
 
 
-def _translate_listeners(found: dict[str, str], roles: frozenset[str], remarks: list[str]) -> None:
+def _translate_listeners(settings: dict[str, str], roles: frozenset[str], remarks: list[str]) -> None:
     """Gives Kafka's listeners Klamm's names where it has its own, and adds those that Kafka does not have."""
-    protocols = _protocols(found.pop(PROTOCOL_MAP, ""))
-    controllers = [name.strip().upper() for name in found.pop("controller.listener.names", "").split(",")]
-    by_protocol = found.pop(_INTER_BROKER_PROTOCOL, "")
-    between_brokers = (found.pop("inter.broker.listener.name", "") or by_protocol).upper()
-    lacks_grpc = GRPC_LISTENER not in _names(found.get("listeners", ""))
-    is_kafkas = "listeners" in found and (_is_kafkas(found["listeners"]) or (lacks_grpc and bool(between_brokers)))
+    protocols = _protocols(settings.pop(PROTOCOL_MAP, ""))
+    controllers = [name.strip().upper() for name in settings.pop("controller.listener.names", "").split(",")]
+    by_protocol = settings.pop(_INTER_BROKER_PROTOCOL, "")
+    between_brokers = (settings.pop("inter.broker.listener.name", "") or by_protocol).upper()
+    lacks_grpc = GRPC_LISTENER not in _names(settings.get("listeners", ""))
+    is_kafkas = "listeners" in settings and (
+        _is_kafkas(settings["listeners"]) or (lacks_grpc and bool(between_brokers))
+    )
     between_brokers = between_brokers or (_PLAINTEXT if lacks_grpc else "")  # Kafka's default
-    has_no_controllers = not controllers[0] and CONTROLLER_LISTENER not in _names(found.get("listeners", ""))
-    if _ZOOKEEPER in found and has_no_controllers and protocols.get(between_brokers, between_brokers) in _PROTECTED:
+    has_no_controllers = not controllers[0] and CONTROLLER_LISTENER not in _names(settings.get("listeners", ""))
+    if _ZOOKEEPER in settings and has_no_controllers and protocols.get(between_brokers, between_brokers) in _PROTECTED:
         protocols.pop(CONTROLLER_LISTENER, None)  # Kafka opened no port for this entry, so it must not weaken one here
-    _translate_security(found, roles, remarks, protocols, controllers[0] or CONTROLLER_LISTENER, between_brokers)
+    _translate_security(settings, roles, remarks, protocols, controllers[0] or CONTROLLER_LISTENER, between_brokers)
     if is_kafkas:
-        _translate_names(found, roles, remarks, protocols, set(controllers), between_brokers)
+        _translate_names(settings, roles, remarks, protocols, set(controllers), between_brokers)
     if "broker" in roles:
-        names = set(_names(found.get("listeners", ""))) or {GRPC_LISTENER, KAFKA_LISTENER}
+        names = set(_names(settings.get("listeners", ""))) or {GRPC_LISTENER, KAFKA_LISTENER}
         kept = [f"{name}:{protocol}" for name, protocol in protocols.items() if name in names - {CONTROLLER_LISTENER}]
-        if any(not each.endswith(f":{_PLAINTEXT}") or each.partition(":")[0] not in _OWN_LISTENERS for each in kept):
-            found[PROTOCOL_MAP] = ",".join(kept)
+        if any(not pair.endswith(f":{_PLAINTEXT}") or pair.partition(":")[0] not in _OWN_LISTENERS for pair in kept):
+            settings[PROTOCOL_MAP] = ",".join(kept)
 
 
 def _translate_security(
-    found: dict[str, str],
+    settings: dict[str, str],
     roles: frozenset[str],
     remarks: list[str],
     protocols: Mapping[str, str],
@@ -150,27 +152,27 @@ def _translate_security(
 ) -> None:
     """Reads the JAAS file, and gives the nodes the protection of Kafka's listeners for them."""
     for_nodes = {NodeRole.CONTROLLER: controller} | ({NodeRole.BROKER: between_brokers} if "broker" in roles else {})
-    for_clients = _names(found.get("listeners", "")) or list(protocols) if "broker" in roles else []
+    for_clients = _names(settings.get("listeners", "")) or list(protocols) if "broker" in roles else []
     used = {name: protocols.get(name, name) for name in (*for_clients, *for_nodes.values())}
     used = {name: protocol if protocol in _PROTECTED else _PLAINTEXT for name, protocol in used.items()}
-    read_jaas_file(found, [name for name, protocol in used.items() if protocol.startswith("SASL")], remarks)
+    read_jaas_file(settings, [name for name, protocol in used.items() if protocol.startswith("SASL")], remarks)
     listeners = {role: (name, used[name]) for role, name in for_nodes.items()}
-    protect_nodes(found, listeners, remarks, is_sole_voter=_is_sole_voter(found, roles))
-    if _ZOOKEEPER in found and controller not in protocols and not _is_reached_by_loopback(found):
-        copy_protection(found, NodeRole.BROKER, NodeRole.CONTROLLER)  # there, the controller was one of the brokers
+    protect_nodes(settings, listeners, remarks, is_sole_voter=_is_sole_voter(settings, roles))
+    if _ZOOKEEPER in settings and controller not in protocols and not _is_reached_by_loopback(settings):
+        copy_protection(settings, NodeRole.BROKER, NodeRole.CONTROLLER)  # there, the controller was one of the brokers
     if used[controller] != _PLAINTEXT:  # they have served their purpose
         spent = (f"listener.name.{controller.lower()}.", *(() if "broker" in roles else ("ssl.", "sasl.")))
-        for name in [name for name in found if name.startswith(spent) and not name.endswith(_RUNS_CODE)]:
-            del found[name]
+        for name in [name for name in settings if name.startswith(spent) and not name.endswith(_RUNS_CODE)]:
+            del settings[name]
 
 
-def _is_sole_voter(found: Mapping[str, str], roles: frozenset[str]) -> bool:
-    return len(roles) == 2 and "," not in (found.get(_VOTERS) or found.get(_SERVERS, ""))
+def _is_sole_voter(settings: Mapping[str, str], roles: frozenset[str]) -> bool:
+    return len(roles) == 2 and "," not in (settings.get(_VOTERS) or settings.get(_SERVERS, ""))
 
 
-def _is_reached_by_loopback(found: Mapping[str, str]) -> bool:
-    """True if that is the address of the only controller. No certificate need have this name."""
-    return _LOOPBACK.fullmatch(found.get(_VOTERS, "").partition("@")[2].rpartition(":")[0]) is not None
+def _is_reached_by_loopback(settings: Mapping[str, str]) -> bool:
+    """Returns True if that is the address of the only controller. No certificate need have this name."""
+    return _LOOPBACK.fullmatch(settings.get(_VOTERS, "").partition("@")[2].rpartition(":")[0]) is not None
 
 
 def _names(listeners: str) -> list[str]:
@@ -178,22 +180,22 @@ def _names(listeners: str) -> list[str]:
 
 
 def _translate_names(
-    found: dict[str, str],
+    settings: dict[str, str],
     roles: frozenset[str],
     remarks: list[str],
     protocols: dict[str, str],
     controllers: set[str],
     between_brokers: str,
 ) -> None:
-    own_names = _own_names(found["listeners"], protocols, controllers)
-    listeners = _renamed(found["listeners"], "listeners", own_names)
-    advertised = _renamed(found.get("advertised.listeners", ""), "advertised.listeners", own_names)
+    own_names = _own_names(settings["listeners"], protocols, controllers)
+    listeners = _renamed(settings["listeners"], "listeners", own_names)
+    advertised = _renamed(settings.get("advertised.listeners", ""), "advertised.listeners", own_names)
     advertised.pop(CONTROLLER_LISTENER, None)  # a controller is reached at its address in controller.quorum.voters
     if "controller" not in roles:
         listeners.pop(CONTROLLER_LISTENER, None)
     host, port = listeners.get(CONTROLLER_LISTENER, ("", ""))
     if port and not host:
-        if "," in found.get(_VOTERS, "") or (_VOTERS in found and not _is_reached_by_loopback(found)):
+        if "," in settings.get(_VOTERS, "") or (_VOTERS in settings and not _is_reached_by_loopback(settings)):
             # Not its address among the voters: that may be a published port, or a name with a loopback address.
             listeners[CONTROLLER_LISTENER] = ("0.0.0.0", port)
         else:  # it is alone on this machine, and listens where it looks for itself
@@ -204,12 +206,12 @@ def _translate_names(
             _complete(name, listeners, advertised, remarks)
         # Other brokers find this one where those of Kafka would: the address for clients may lead them elsewhere.
         inner = own_names.get(between_brokers, "")
-        added = AddedListeners(found, listeners, advertised, protocols, remarks)
-        added.add(clients, inner, is_sole_voter=_is_sole_voter(found, roles))
+        added = AddedListeners(settings, listeners, advertised, protocols, remarks)
+        added.add(clients, inner, is_sole_voter=_is_sole_voter(settings, roles))
     for key, named in (("listeners", listeners), ("advertised.listeners", advertised)):
-        found.pop(key, None)
+        settings.pop(key, None)
         if named:
-            found[key] = ",".join(f"{name}://{host}:{port}" for name, (host, port) in named.items())
+            settings[key] = ",".join(f"{name}://{host}:{port}" for name, (host, port) in named.items())
 
 
 def _complete(
@@ -232,7 +234,7 @@ def _complete(
 
 
 def _is_kafkas(listeners: str) -> bool:
-    """True if a listener has one of Kafka's names, or no host for controllers, which Kafka allows."""
+    """Returns True if a listener has one of Kafka's names, or no host for controllers, which Kafka allows."""
     parts = [part.strip().upper() for part in listeners.split(",")]
     return any(
         ("://" in part and part.partition("://")[0] not in _OWN_LISTENERS)
@@ -242,7 +244,7 @@ def _is_kafkas(listeners: str) -> bool:
 
 
 def _own_names(listeners: str, protocols: Mapping[str, str], controllers: set[str]) -> dict[str, str]:
-    """Klamm's name for each listener. Names are free, but a single one without TLS and SASL is called KAFKA.
+    """Returns Klamm's name for each listener. Names are free, but a single one without TLS and SASL is called KAFKA.
 
     So the brokers of a cluster agree on the name, whatever their files call it.
     """
@@ -266,7 +268,7 @@ def _own_names(listeners: str, protocols: Mapping[str, str], controllers: set[st
 
 
 def _renamed(text: str, key: str, own_names: Mapping[str, str]) -> dict[str, tuple[str, str]]:
-    """Host and port of each listener by Klamm's name for it."""
+    """Returns the host and port of each listener, by Klamm's name for it."""
     renamed: dict[str, tuple[str, str]] = {}
     for part in filter(None, map(str.strip, text.split(","))):
         name, separator, address = part.partition("://")
@@ -283,7 +285,7 @@ def _renamed(text: str, key: str, own_names: Mapping[str, str]) -> dict[str, tup
 
 
 def _protocols(text: str) -> dict[str, str]:
-    """`listener.security.protocol.map`: NAME:PROTOCOL pairs."""
+    """Reads the NAME:PROTOCOL pairs of `listener.security.protocol.map`."""
     protocols: dict[str, str] = {}
     for part in filter(None, map(str.strip, text.split(","))):
         name, _, protocol = (word.strip().upper() for word in part.partition(":"))
@@ -299,38 +301,41 @@ def _protocols(text: str) -> dict[str, str]:
 # --- the quorum ----------------------------------------------------------------------------------------------------
 
 
-def _check_quorum_is_named(found: Mapping[str, str]) -> None:
-    if _ZOOKEEPER in found and _VOTERS not in found and _SERVERS not in found:
+def _check_quorum_is_named(settings: Mapping[str, str]) -> None:
+    if _ZOOKEEPER in settings and _VOTERS not in settings and _SERVERS not in settings:
         raise KafkaConfigurationError(
             f"{_ZOOKEEPER}: Klamm has controllers instead of ZooKeeper. Give all nodes the same list of one or three "
             f"of them, such as {_VOTERS}=1@host1:9093, and start those as combined nodes (docs/operations/index.md)"
         )
 
 
-def _translate_quorum(found: dict[str, str], roles: frozenset[str]) -> None:
-    """Kafka's brokers and controllers may both name the quorum in either way."""
+def _translate_quorum(settings: dict[str, str], roles: frozenset[str]) -> None:
+    """Translates the voters and the bootstrap servers into the setting that the node's roles need.
+
+    Kafka's brokers and controllers may both name the quorum in either way.
+    """
     for name in (_VOTERS, _SERVERS):
-        if found.get(name) == "":
-            del found[name]
-    voters, servers = found.get(_VOTERS), found.get(_SERVERS)
+        if settings.get(name) == "":
+            del settings[name]
+    voters, servers = settings.get(_VOTERS), settings.get(_SERVERS)
     if "controller" not in roles:
         if voters is not None:
-            found.pop(_VOTERS)
+            settings.pop(_VOTERS)
             addresses = (part.rpartition("@")[2].strip() for part in voters.split(","))
-            found.setdefault(_SERVERS, ",".join(addresses))
+            settings.setdefault(_SERVERS, ",".join(addresses))
         return
-    if voters is None and servers is not None and "," not in servers and "node.id" in found:
+    if voters is None and servers is not None and "," not in servers and "node.id" in settings:
         # A single controller is the whole quorum. With more of them, only the file can tell which id is at which host.
-        found[_VOTERS] = f"{found['node.id']}@{servers.strip()}"
-        found.pop(_SERVERS)
-    if "metadata.log.dir" not in found and "log.dirs" in found:
+        settings[_VOTERS] = f"{settings['node.id']}@{servers.strip()}"
+        settings.pop(_SERVERS)
+    if "metadata.log.dir" not in settings and "log.dirs" in settings:
         if "broker" in roles:
-            found["metadata.log.dir"] = metadata_folder(found)
+            settings["metadata.log.dir"] = metadata_folder(settings)
         else:
-            found["metadata.log.dir"] = found.pop("log.dirs").partition(",")[0].strip()
+            settings["metadata.log.dir"] = settings.pop("log.dirs").partition(",")[0].strip()
 
 
-def metadata_folder(found: Mapping[str, str]) -> str:
-    """The folder of the controller of a node with both roles."""
-    first = found.get("log.dirs", found.get("log.dir", "")).partition(",")[0].strip()
-    return found.get("metadata.log.dir") or first.rstrip("/") + "/metadata"
+def metadata_folder(settings: Mapping[str, str]) -> str:
+    """Returns the folder of the controller of a node with both roles."""
+    first = settings.get("log.dirs", settings.get("log.dir", "")).partition(",")[0].strip()
+    return settings.get("metadata.log.dir") or first.rstrip("/") + "/metadata"

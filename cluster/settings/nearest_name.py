@@ -13,10 +13,14 @@ _NAME: Final = re.compile(r"[a-z]+(\.[\w-]+)*", re.ASCII)
 
 
 def nearest_name(name: str, known: Collection[str]) -> str | None:
-    """The known name that this one resembles, also if it is written like a variable, or has a longer last word."""
+    """Returns the known name that this one resembles, also if it is written like a variable, or has a longer last word."""
     plain = re.sub(r"[_-]", ".", name.lower())
     close = get_close_matches(plain, known, n=1, cutoff=_SIMILARITY_MIN)
-    longer = (each for each in sorted(known) if plain.startswith(each) and "." not in plain[len(each) :])
+    longer = (
+        known_name
+        for known_name in sorted(known)
+        if plain.startswith(known_name) and "." not in plain[len(known_name) :]
+    )
     return close[0] if close else next(longer, None)
 
 

@@ -79,7 +79,7 @@ class ConfigValues:
         self._given = given
 
     def __getitem__(self, key: NodeConfigKey[T]) -> T:
-        """The value of a key that the definition declares.
+        """Returns the value of a key that the definition declares.
 
         :raises AlreadyReportedError: its value is not valid
         """
@@ -89,7 +89,7 @@ class ConfigValues:
         return value
 
     def is_given(self, key: NodeConfigKey[Any]) -> bool:
-        """True if the file sets the key; False if the default applies."""
+        """Returns True if the file sets the key; False if the default applies."""
         return key.name in self._given
 
 
@@ -97,7 +97,7 @@ class ConfigDefinition:
     """All keys of one role."""
 
     def __init__(self, keys: Iterable[NodeConfigKey[Any]], role: str = "node", prefixes: tuple[str, ...] = ()) -> None:
-        """`role` is the word by which messages call the node, such as "broker".
+        """Collects the keys. `role` is the word by which messages call the node, such as "broker".
 
         Keys with one of the `prefixes` are left to somebody else.
         """
@@ -106,7 +106,7 @@ class ConfigDefinition:
         self.role: Final = role
 
     def knows(self, name: str) -> bool:
-        """True if a file of this role may have the key."""
+        """Returns True if a file of this role may have the key."""
         return name in self.keys or name.startswith(self.prefixes)
 
     def resolve(self, properties: Mapping[str, str], errors: ConfigErrors | None = None) -> ConfigValues:
@@ -116,20 +116,20 @@ class ConfigDefinition:
 
         :raises KafkaConfigurationError: unknown keys, missing ones, and values that are not valid; names all of them
         """
-        found = ConfigErrors() if errors is None else errors
-        with found.about():
+        collected = ConfigErrors() if errors is None else errors
+        with collected.about():
             self.check_names(properties)
         values: dict[str, Any] = {}
         for name, key in self.keys.items():
-            if name in found.faulty:
+            if name in collected.faulty:
                 continue
             if name not in properties and not isinstance(key.default, Required):  # most are so, and this is faster
                 values[name] = key.default
             else:
-                with found.about(name):
+                with collected.about(name):
                     values[name] = _read(key, properties.get(name))
         if errors is None:
-            found.check()
+            collected.check()
         return ConfigValues(values, frozenset(properties))
 
     def check_names(self, properties: Mapping[str, str]) -> None:
@@ -155,12 +155,14 @@ def _read(key: NodeConfigKey[T], text: str | None) -> T:
 
 
 def looks_secret(value: str) -> bool:
-    """True if the value of a setting has a private key or a password, whatever the setting is."""
+    """Returns True if the value of a setting has a private key or a password, whatever the setting is."""
     return _SECRET_VALUE.search(value) is not None
 
 
 def parse_properties(text: str, errors: ConfigErrors | None = None) -> dict[str, str]:
-    """The settings in a text, as `java.util.Properties` reads them. Kafka then trims each value, and so does this.
+    """Returns the settings in a text, as `java.util.Properties` reads them.
+
+    Kafka then trims each value, and so does this.
 
     `errors` gets remarks about lines that may not mean what their writer thinks.
 
@@ -169,7 +171,7 @@ def parse_properties(text: str, errors: ConfigErrors | None = None) -> dict[str,
     import javaproperties  # here, because it loads urllib.request, which only readers of a file should pay for
 
     try:
-        entries = [each for each in javaproperties.parse(text) if isinstance(each, javaproperties.KeyValue)]
+        entries = [line for line in javaproperties.parse(text) if isinstance(line, javaproperties.KeyValue)]
     except javaproperties.InvalidUEscapeError:
         raise KafkaConfigurationError("\\u needs four hexadecimal digits; write a backslash itself as two") from None
     properties: dict[str, str] = {}
@@ -205,7 +207,7 @@ def without_process_roles(properties: Mapping[str, str], program: str) -> dict[s
 
 
 def program_of(process_roles: str) -> str:
-    """The package that runs a node with this `process.roles`.
+    """Returns the package that runs a node with this `process.roles`.
 
     :raises KafkaConfigurationError: it is not valid
     """

@@ -72,7 +72,7 @@ _TRUST_STORE: Final = key_of(NodeNetworkConfig, "trust_store")
 def node_network(
     values: ConfigValues, role: NodeRole, node_id: int, properties: Mapping[str, str] | None = None
 ) -> NodeNetwork:
-    """How one node reaches the others. `properties` are the lines of its file, after `from_kafka`.
+    """Returns how one node reaches the others. `properties` are the lines of its file, after `from_kafka`.
 
     :raises KafkaConfigurationError: the certificates cannot be used, or do not name this node
     """
@@ -105,14 +105,17 @@ def _protected_network(
 def network_with_certificates(
     key_store: Path, trust_store: Path, role: NodeRole, node_id: int, key_password: str | None = None
 ) -> NodeNetwork:
-    """A network over TCP in which this node is the one that its certificate names.
+    """Returns a network over TCP in which this node is the one that its certificate names.
 
     :raises KafkaConfigurationError: the certificates cannot be used, or do not name this node
     """
     clusters: list[str] = []
 
     def check(stores: TlsStores) -> None:
-        """Called again for new certificates. They must be of the same node, and other nodes must accept them."""
+        """Checks the certificates, at the start and whenever there are new ones.
+
+        They must be of the same node, and other nodes must accept them.
+        """
         from ...transport.tls.grpc_credentials import check_key
         from ...transport.tls.self_check import check_trust
 
@@ -133,8 +136,10 @@ def network_with_certificates(
 
 
 def open_network_remarks(network: NodeNetwork, role: NodeRole, listen: Address) -> tuple[str, ...]:
-    """The warnings to log if others could pose as nodes where this role listens for them, or nodes cannot connect."""
-    of_stores = {each.certificates.last_seen.remark for each in network.protections.values()} - {""}
+    """Returns the warnings to log if others could pose as nodes where this role listens for them, or nodes cannot
+    connect.
+    """
+    of_stores = {protection.certificates.last_seen.remark for protection in network.protections.values()} - {""}
     impostors = None if listen.is_loopback else network.impostors(role)
     if impostors is None:
         return tuple(of_stores)
@@ -146,7 +151,10 @@ def open_network_remarks(network: NodeNetwork, role: NodeRole, listen: Address) 
 
 
 def open_to_nodes(network: NodeNetwork, role: NodeRole, listen: Address) -> str | None:
-    """The same as a note in the status. It has no address, so that one line stands for all nodes."""
+    """Returns the note for the status if others could pose as nodes.
+
+    It has no address, so that one line stands for all nodes.
+    """
     impostors = None if listen.is_loopback else network.impostors(role)
     if impostors is None:
         return None

@@ -47,14 +47,14 @@ COPIED_KEYS: Final = tuple(name for name in _DEFINITION.keys if name.startswith(
 
 
 def prefix_of(role: NodeRole) -> str:
-    """The prefix of the settings for calls to this role."""
+    """Returns the prefix of the settings for calls to this role."""
     return f"{NODE_LISTENER_PREFIX}{role}."
 
 
 def node_protections(
     properties: Mapping[str, str], authorization: Authorization, own_role: NodeRole
 ) -> dict[NodeRole, NodeProtection]:
-    """The protection of the calls to each role that has any, for a node with `own_role`.
+    """Returns the protection of the calls to each role that has any, for a node with `own_role`.
 
     :raises KafkaConfigurationError: the stores cannot be used
     """
@@ -97,13 +97,13 @@ def _protection(values: ConfigValues, authorization: Authorization) -> NodeProte
 
 
 def _tokens(jaas: str, authorization: Authorization) -> tuple[str, ...]:
-    """This node's own comes first, and then those of the super users whose passwords it knows."""
+    """Returns the accepted tokens: first this node's own, and then those of the super users whose passwords it knows."""
     modules = parse_modules(jaas)
-    own = [(each.options.get("username", ""), each.options.get("password", "")) for each in modules]
+    own = [(module.options.get("username", ""), module.options.get("password", "")) for module in modules]
     if not own or not all(own[0]):
         raise KafkaConfigurationError(f"{JAAS_CONFIG} needs username and password")
-    others = [each for each in plain_users(modules).items() if USER_PREFIX + each[0] in authorization.super_users]
-    return tuple(login_token(*each) for each in dict.fromkeys((own[0], *others)))
+    others = [login for login in plain_users(modules).items() if USER_PREFIX + login[0] in authorization.super_users]
+    return tuple(login_token(*login) for login in dict.fromkeys((own[0], *others)))
 
 
 def _certificates(values: ConfigValues, *, has_client_auth: bool) -> Certificates:
@@ -116,7 +116,7 @@ def _certificates(values: ConfigValues, *, has_client_auth: bool) -> Certificate
     was_good: list[bool] = []
 
     def check(stores: TlsStores) -> TlsStores:
-        """Called again for new certificates, which must not lock this node out."""
+        """Checks the certificates. It is called again for new ones, which must not lock this node out."""
         check_key(stores)
         stores = for_same_subject(stores)
         if not was_good:
@@ -158,7 +158,9 @@ def _node_check(
 def _ignores_numbers(
     certificates: Certificates, rules: tuple[PrincipalRule, ...], authorization: Authorization
 ) -> bool:
-    """Where everybody may do what has no ACL, Kafka's brokers need not be super users. Then numbers may differ.
+    """Returns True if the numbers in the subjects of certificates are ignored when they are compared.
+
+    Where everybody may do what has no ACL, Kafka's brokers need not be super users. Then numbers may differ.
 
     If this node is one all the same, so are the others, and a like subject is that of a client: host-17 beside host-1.
     """

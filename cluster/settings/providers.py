@@ -32,14 +32,14 @@ def with_provided_values(properties: Mapping[str, str], errors: ConfigErrors) ->
     own = {name: value for name, value in properties.items() if f"{name}.".startswith(f"{PROVIDERS}.")}
     providers = {name.strip() for name in own.get(PROVIDERS, "").split(",")} - {""}
 
-    def replace(found: re.Match[str]) -> str:
-        return _provide(found, own) if found["provider"] in providers else found[0]
+    def replace(placeholder: re.Match[str]) -> str:
+        return _provide(placeholder, own) if placeholder["provider"] in providers else placeholder[0]
 
     resolved = {}
     for name, value in properties.items():
         if name in own:
             continue
-        if any(found["provider"] not in providers for found in _PLACEHOLDER.finditer(value)):
+        if any(placeholder["provider"] not in providers for placeholder in _PLACEHOLDER.finditer(value)):
             errors.remark(f"{name} is taken as it is written, because {PROVIDERS} lacks the provider that it names")
         try:
             resolved[name] = _PLACEHOLDER.sub(replace, value).strip()
@@ -82,9 +82,12 @@ def _from_environment(path: str, key: str, parameters: Mapping[str, str]) -> str
 
 
 def _allowed(path: Path, parameters: Mapping[str, str]) -> Path:
-    """KIP-993. Links are followed first, so that none leads out of the allowed paths."""
-    allowed = [Path(each.strip()) for each in parameters.get("allowed.paths", "").split(",") if each.strip()]
-    if allowed and not any(path.resolve().is_relative_to(each.resolve()) for each in allowed):
+    """Returns the path if the provider's allowed.paths permits it (KIP-993).
+
+    Links are followed first, so that none leads out of the allowed paths.
+    """
+    allowed = [Path(part.strip()) for part in parameters.get("allowed.paths", "").split(",") if part.strip()]
+    if allowed and not any(path.resolve().is_relative_to(folder.resolve()) for folder in allowed):
         raise KafkaConfigurationError(f"allowed.paths of its provider does not allow {path}")
     return path
 

@@ -47,7 +47,7 @@ def setting(
     is_sensitive: bool = False,
     convert: Callable[[Any], Any] = lambda value: value,
 ) -> Any:
-    """A field that the key `name` of the configuration file sets. The arguments are those of `NodeConfigKey`.
+    """Returns a field that the key `name` of the configuration file sets. The arguments are those of `NodeConfigKey`.
 
     `default` and the result of `parse` are in the file's terms, which the documentation and DescribeConfigs show. If
     the code needs another unit or type, `convert` turns them into the value of the field.
@@ -58,28 +58,31 @@ def setting(
 
 
 def section(config: type[T]) -> T:
-    """A field that holds another class of settings."""
+    """Returns a field that holds another class of settings."""
     return field(default_factory=config, metadata={_SECTION: config, _SOURCE: config})
 
 
 def derived_from(config: type, *, default_factory: Any = MISSING) -> Any:
-    """A field that the caller of `build` computes from the settings of `config`. It adds their keys to this class."""
+    """Returns a field that the caller of `build` computes from the settings of `config`.
+
+    It adds their keys to this class.
+    """
     return field(default_factory=default_factory, metadata={_SOURCE: config})
 
 
 def same_setting(config: type, field_name: str) -> Any:
-    """A field for a setting that another class declares. It adds no key."""
+    """Returns a field for a setting that another class declares. It adds no key."""
     original = _field(config, field_name)
     return field(default_factory=original.default_factory, metadata={**original.metadata, _IS_ALIAS: True})
 
 
 def keys_of(config: type) -> tuple[NodeConfigKey[Any], ...]:
-    """The keys of a class and of the classes that its fields are made from, in the order of the fields."""
+    """Returns the keys of a class and of the classes that its fields are made from, in the order of the fields."""
     return tuple(_keys(config))
 
 
 def key_of(config: type, field_name: str) -> NodeConfigKey[Any]:
-    """The key of one field, for code that needs its name.
+    """Returns the key of one field, for code that needs its name.
 
     :raises KeyError: the field is not a setting
     """
@@ -88,29 +91,31 @@ def key_of(config: type, field_name: str) -> NodeConfigKey[Any]:
 
 
 def values_of(instance: Any) -> dict[str, Any]:
-    """The settings of an instance and of its sections, by the names of their keys, as its fields have them."""
+    """Returns the settings of an instance and of its sections, by the names of their keys, as its fields have them."""
     values = {}
-    for each in fields(instance):
-        if _KEY in each.metadata:
-            values[each.metadata[_KEY].name] = getattr(instance, each.name)
-        elif _SECTION in each.metadata:
-            values |= values_of(getattr(instance, each.name))
+    for declared in fields(instance):
+        if _KEY in declared.metadata:
+            values[declared.metadata[_KEY].name] = getattr(instance, declared.name)
+        elif _SECTION in declared.metadata:
+            values |= values_of(getattr(instance, declared.name))
     return values
 
 
 def build(config: type[T], values: ConfigValues, **computed: Any) -> T:
-    """An instance with the settings and sections in `values`. `computed` has other fields, and takes precedence.
+    """Returns an instance with the settings and sections in `values`.
+
+    `computed` has other fields, and takes precedence.
 
     :raises AlreadyReportedError: one of the settings is not valid
     """
     arguments = dict(computed)
-    for each in fields(cast(Any, config)):
-        if each.name in computed:
+    for declared in fields(cast(Any, config)):
+        if declared.name in computed:
             continue
-        if _KEY in each.metadata:
-            arguments[each.name] = _value(each, values)
-        elif _SECTION in each.metadata:
-            arguments[each.name] = build(each.metadata[_SECTION], values)
+        if _KEY in declared.metadata:
+            arguments[declared.name] = _value(declared, values)
+        elif _SECTION in declared.metadata:
+            arguments[declared.name] = build(declared.metadata[_SECTION], values)
     return config(**arguments)
 
 
@@ -129,15 +134,15 @@ class _View:
         self._values = values
 
     def __getattr__(self, field_name: str) -> Any:
-        found = _field(self._config, field_name)
-        if _SECTION in found.metadata:
-            return _View(found.metadata[_SECTION], self._values)
-        return _value(found, self._values)
+        declared = _field(self._config, field_name)
+        if _SECTION in declared.metadata:
+            return _View(declared.metadata[_SECTION], self._values)
+        return _value(declared, self._values)
 
 
 def _field(config: type, field_name: str) -> Field[Any]:
-    found: Field[Any] = cast(Any, config).__dataclass_fields__[field_name]
-    return found
+    declared: Field[Any] = cast(Any, config).__dataclass_fields__[field_name]
+    return declared
 
 
 def _value(declared: Field[Any], values: ConfigValues) -> Any:
@@ -145,8 +150,8 @@ def _value(declared: Field[Any], values: ConfigValues) -> Any:
 
 
 def _keys(config: type) -> Iterator[NodeConfigKey[Any]]:
-    for each in fields(cast(Any, config)):
-        if _SOURCE in each.metadata:
-            yield from _keys(each.metadata[_SOURCE])
-        elif _KEY in each.metadata and _IS_ALIAS not in each.metadata:
-            yield each.metadata[_KEY]
+    for declared in fields(cast(Any, config)):
+        if _SOURCE in declared.metadata:
+            yield from _keys(declared.metadata[_SOURCE])
+        elif _KEY in declared.metadata and _IS_ALIAS not in declared.metadata:
+            yield declared.metadata[_KEY]

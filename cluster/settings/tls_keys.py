@@ -28,7 +28,10 @@ class UnusableTlsError(KafkaConfigurationError):
 
 
 def _parse_pem(text: str) -> str:
-    """Text in one line, as the configuration file has it, or with `\\n` as in Java. PEM needs its lines."""
+    """Reads PEM text that is in one line, as the configuration file has it, or has `\n` as in Java.
+
+    PEM needs its lines.
+    """
     text = text.replace("\\n", "\n")
     blocks = []
     for label, body in _PEM_BLOCK.findall(text):
@@ -208,7 +211,7 @@ CLIENT_AUTH: Final = key_of(TlsConfig, "client_auth")
 
 
 def tls_config(values: ConfigValues) -> TlsConfig:
-    """The settings of one listener.
+    """Returns the settings of one listener.
 
     :raises UnusableTlsError: there is no key, or no trust in clients' certificates; says what to set
     """
@@ -239,7 +242,7 @@ def _remarks(values: ConfigValues) -> tuple[str, ...]:
 
 
 def tls_files(values: ConfigValues) -> TlsFiles:
-    """Where the stores are, if anywhere.
+    """Returns where the stores are, if anywhere.
 
     :raises KafkaConfigurationError: settings contradict each other
     """
@@ -280,7 +283,7 @@ class _SameHost:
 
 
 def _sources(values: ConfigValues, *field_names: str) -> tuple[Source, ...]:
-    """The file in the first of these fields of `TlsStoreConfig`, or the PEM texts in all the others."""
+    """Returns the file in the first of these fields of `TlsStoreConfig`, or the PEM texts in all the others."""
     location, *inline = (key_of(TlsStoreConfig, name) for name in field_names)
     path, texts = values[location], [values[key] for key in inline]
     if path is None:

@@ -73,13 +73,16 @@ def warn(text: str, properties: Mapping[str, str], errors: ConfigErrors) -> None
 
 
 def _fate(name: str, definition: ConfigDefinition) -> Ignored | Refused | None:
-    """A setting of one listener or mechanism shares the fate of the general one."""
+    """Returns whether an unsupported setting is ignored or refused.
+
+    A setting of one listener or mechanism shares the fate of the general one.
+    """
     if not name.startswith(_OF_A_LISTENER):
         return unsupported(name)
     words = name.split(".")
     endings = (".".join(words[at:]) for at in range(3, len(words)))
     known = (KAFKA_BROKER_SETTINGS, definition.keys, UNSUPPORTED)
-    general = next((each for each in endings if any(each in names for names in known)), None)
+    general = next((ending for ending in endings if any(ending in names for names in known)), None)
     if general in MECHANISM_KEYS.values():
         return Ignored("Kafka does not read it for a single listener")
     return None if general is None or general in definition.keys else unsupported(general)
@@ -109,6 +112,6 @@ def _report_unknown(
 
 
 def _protects(name: str, definition: ConfigDefinition) -> bool:
-    """True for a security setting that would have made a difference to this node."""
+    """Returns True for a security setting that would have made a difference to this node."""
     is_read = name in definition.keys or not isinstance(unsupported(name), Ignored)
     return is_read and _OF_SECURITY.match(name) is not None

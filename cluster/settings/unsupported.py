@@ -28,7 +28,7 @@ class Refused:
     harmless: str = ""
 
     def refuses(self, value: str) -> bool:
-        """True if the value asks for something that Klamm does not do."""
+        """Returns True if the value asks for something that Klamm does not do."""
         return value.lower() not in ("", *self.harmless.lower().split())
 
 
@@ -134,9 +134,9 @@ UNSUPPORTED: Final[dict[str, Ignored | Refused]] = {
 def unsupported(name: str) -> Ignored | Refused | None:
     """Returns how to treat a setting that the node does not declare. None if these tables do not have it."""
     beginnings = (name[: at + 1] for at, character in enumerate(name) if character == ".")
-    return next((UNSUPPORTED[each] for each in (name, *beginnings) if each in UNSUPPORTED), None)
+    return next((UNSUPPORTED[candidate] for candidate in (name, *beginnings) if candidate in UNSUPPORTED), None)
 
 
 def unsupported_for_groups(name: str) -> Ignored | Refused | None:
-    """The same for a setting of single groups, which shares the fate of the brokers' settings of its kind."""
+    """Works like `unsupported` for a setting of single groups, which is treated like the brokers' settings of its kind."""
     return unsupported(f"group.{name}")

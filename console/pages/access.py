@@ -37,24 +37,27 @@ async def page(request: Request) -> Response:
         has_authorizer = False
     quotas = await if_allowed(admin.describe_client_quotas())  # they need another right than the ACLs
     limits = [
-        (each.entity, *limit) for each in matching_quotas(quotas or (), {}) for limit in sorted(each.limits.items())
+        (quota.entity, *limit) for quota in matching_quotas(quotas or (), {}) for limit in sorted(quota.limits.items())
     ]
     return render(
         request,
         "access.html",
-        entries=rows_of(request, sorted(entries, key=lambda each: (each.principal, each.resource_type, each.name))),
+        entries=rows_of(request, sorted(entries, key=lambda entry: (entry.principal, entry.resource_type, entry.name))),
         has_authorizer=has_authorizer,
         users=await admin.describe_user_scram_credentials(),
         quotas=None if quotas is None else rows_of(request, limits, "quotas"),
         entity_text=entity_text,
         limit_text=limit_text,
         resource_types=list(SUPPORTED_OPERATIONS),
-        operations=[Operation.ALL, *dict.fromkeys(each for some in SUPPORTED_OPERATIONS.values() for each in some)],
+        operations=[
+            Operation.ALL,
+            *dict.fromkeys(operation for some in SUPPORTED_OPERATIONS.values() for operation in some),
+        ],
     )
 
 
 def _entry(form: FormData) -> AccessControlEntry:
-    """The ACL that a form describes.
+    """Returns the ACL that a form describes.
 
     :raises ValueError, KeyError: something is missing, or not known
     """

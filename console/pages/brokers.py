@@ -38,8 +38,8 @@ async def listing(request: Request) -> Response:
 
 
 async def _bucket(admin: AsyncAdmin, cluster: ClusterInfo) -> BucketInfo | None:
-    """Only one broker knows the age of the last backup."""
-    active = [each.broker_id for each in cluster.brokers if not each.fenced and not each.in_controlled_shutdown]
+    """Returns the state of the bucket. Only one broker knows the age of the last backup."""
+    active = [broker.broker_id for broker in cluster.brokers if not broker.fenced and not broker.in_controlled_shutdown]
     if active and cluster.bucket is not None and cluster.bucket.restorable_age_ms is None:
         with suppress(KafkaError, TimeoutError):
             async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
@@ -64,7 +64,8 @@ async def broker_page(request: Request) -> Response:
         "broker.html",
         broker_id=broker_id,
         settings=sorted(
-            (each for each in settings if wanted.lower() in each.name), key=lambda each: each.source == "DEFAULT"
+            (setting for setting in settings if wanted.lower() in setting.name),
+            key=lambda setting: setting.source == "DEFAULT",
         ),
         wanted=wanted,
     )

@@ -25,7 +25,10 @@ async def page(request: Request) -> Response:
 
 
 async def lines(request: Request) -> Response:
-    """The charts of one `topic`, of one `group`, or of the cluster. The history has only what the visitor may see."""
+    """Returns the charts of one `topic`, of one `group`, or of the cluster.
+
+    The history has only what the visitor may see.
+    """
     sampler, query = visit_of(request).workspace.sampler, request.query_params
     history, charts, note = sampler.history, dict[str, Lines](), ""
     if (name := query.get("topic")) is not None:
@@ -40,14 +43,16 @@ async def lines(request: Request) -> Response:
             note = _NOT_KEPT.format(GROUPS_MAX, "groups and queues", "this one is")
     else:
         charts = _traffic("All topics", history.cluster)
-        topics = ((name, each[0]) for name, each in history.topics.items() if name not in history.internal)
-        charts["records"] += _highest(each for each in topics if each[1].peak())
+        topics = ((name, series[0]) for name, series in history.topics.items() if name not in history.internal)
+        charts["records"] += _highest(line for line in topics if line[1].peak())
         queues = {name for name, kind in sampler.group_types.items() if kind == SHARE}
-        charts["groups"] = _highest(each for each in history.groups.items() if each[0] not in queues)
-        charts["queues"] = _highest(each for each in history.groups.items() if each[0] in queues)
+        charts["groups"] = _highest(line for line in history.groups.items() if line[0] not in queues)
+        charts["queues"] = _highest(line for line in history.groups.items() if line[0] in queues)
         if len(history.rates) > TOPICS_MAX or len(history.groups) == GROUPS_MAX:
             note = _NOT_KEPT.format(f"{TOPICS_MAX} topics and {GROUPS_MAX}", "groups and queues", "some may be")
-    drawn: dict[str, Any] = {chart: [(name, each.to_json()) for name, each in found] for chart, found in charts.items()}
+    drawn: dict[str, Any] = {
+        chart: [(name, series.to_json()) for name, series in chart_lines] for chart, chart_lines in charts.items()
+    }
     return JSONResponse({"times_ms": history.times_ms, "charts": drawn, "note": note})
 
 
@@ -56,15 +61,20 @@ def _traffic(label: str, series: list[Series]) -> dict[str, Lines]:
     return {"records": [(label, records)], "bytes": [("Written", written), ("Read", read)]}
 
 
-def _highest(found: Iterable[tuple[str, Series]]) -> Lines:
-    """They are sorted by name, so that a line keeps its color when it overtakes another."""
-    return sorted(nlargest(_LINES_MAX, found, key=lambda each: each[1].peak()), key=lambda each: each[0])
+def _highest(candidates: Iterable[tuple[str, Series]]) -> Lines:
+    """Returns the lines with the highest peaks.
+
+    They are sorted by name, so that a line keeps its color when it overtakes another.
+    """
+    return sorted(nlargest(_LINES_MAX, candidates, key=lambda line: line[1].peak()), key=lambda line: line[0])
 
 
 async def rates(request: Request) -> Response:
-    """The records a second of each topic, as far as they are known."""
+    """Returns the records a second of each topic, as far as they are known."""
     newest = visit_of(request).workspace.sampler.history.rates
-    return JSONResponse([(name, each.records_in) for name, each in newest.items() if not isnan(each.records_in)])
+    return JSONResponse(
+        [(name, topic_rates.records_in) for name, topic_rates in newest.items() if not isnan(topic_rates.records_in)]
+    )
 
 
 ROUTES: Final = [Route("/charts", page), Route("/charts/lines.json", lines), Route("/charts/rates.json", rates)]

@@ -17,11 +17,11 @@ from ..site import render, rows_of, visit_of
 
 async def listing(request: Request) -> Response:
     admin, wanted = visit_of(request).admin(), request.query_params.get("name", "")
-    connected, found = await asyncio.gather(admin.list_connections(wanted), admin.list_client_warnings())
-    warnings = [each for each in found.warnings if wanted.lower() in each.client.lower()]
-    counts = Counter(each.client for each in warnings)
+    connected, reported = await asyncio.gather(admin.list_connections(wanted), admin.list_client_warnings())
+    warnings = [warning for warning in reported.warnings if wanted.lower() in warning.client.lower()]
+    counts = Counter(warning.client for warning in warnings)
     clients = [
-        (each, counts[without_serial_number(each.client_id)]) for each in connected_clients(connected.connections)
+        (client, counts[without_serial_number(client.client_id)]) for client in connected_clients(connected.connections)
     ]
     return render(
         request,
@@ -29,7 +29,7 @@ async def listing(request: Request) -> Response:
         clients=rows_of(request, clients),
         left_out=connected.left_out,
         warnings=rows_of(request, warnings, "warnings"),
-        unanswered={**connected.unanswered, **found.unanswered},
+        unanswered={**connected.unanswered, **reported.unanswered},
         wanted=wanted,
         now_ms=time.time() * 1000,
     )

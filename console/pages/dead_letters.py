@@ -75,14 +75,14 @@ async def preview(request: Request) -> Response:
         jobs=jobs,
         lost=lost,
         chosen=chosen,
-        offsets=" ".join(f"{number}:{each.start}:{each.stop}" for number, each in chosen.offsets.items()),
+        offsets=" ".join(f"{number}:{span.start}:{span.stop}" for number, span in chosen.offsets.items()),
         letters=await visit_of(request).workspace.contents.show(topic, chosen.examples),
         origin_of=origin_of,
     )
 
 
 def _confirmed(form: FormData) -> Selection:
-    parts = (map(int, each.split(":")) for each in text_of(form, "offsets").split())
+    parts = (map(int, part.split(":")) for part in text_of(form, "offsets").split())
     return Selection(UUID(text_of(form, "topic_id")), {number: range(first, end) for number, first, end in parts})
 
 

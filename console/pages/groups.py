@@ -26,7 +26,7 @@ async def listing(request: Request) -> Response:
     return render(
         request,
         "groups.html",
-        groups=rows_of(request, [each for each in groups if wanted.lower() in each.group_id.lower()]),
+        groups=rows_of(request, [group for group in groups if wanted.lower() in group.group_id.lower()]),
         wanted=wanted,
     )
 
@@ -57,12 +57,12 @@ def new_offsets(
     reset: OffsetReset, only: str, lags: Iterable[PartitionLag], offsets: Mapping[TopicPartition, OffsetsByTime]
 ) -> dict[TopicPartition, int]:
     """Returns the new offsets, as far as they are known. `only` is a partition such as orders-0, or empty for all."""
-    found = {
-        each.topic_partition: reset.new_offset(each.topic_partition, each.current_offset, offsets[each.topic_partition])
-        for each in lags
-        if each.topic_partition in offsets and only in ("", f"{each.topic}-{each.partition}")
+    targets = {
+        lag.topic_partition: reset.new_offset(lag.topic_partition, lag.current_offset, offsets[lag.topic_partition])
+        for lag in lags
+        if lag.topic_partition in offsets and only in ("", f"{lag.topic}-{lag.partition}")
     }
-    return {partition: offset for partition, offset in found.items() if offset is not None}
+    return {partition: offset for partition, offset in targets.items() if offset is not None}
 
 
 async def group_page(request: Request) -> Response:
@@ -82,7 +82,7 @@ async def group_page(request: Request) -> Response:
     committed = await admin.list_consumer_group_offsets(group_id)
     if not committed and (group is None or group.state == DEAD):
         raise HTTPException(404, f"There is no group {group_id}.")
-    led = [each for each in committed if each not in without_leader]
+    led = [partition for partition in committed if partition not in without_leader]
     offsets = await offsets_by_time_within(admin, led, [LATEST] if reset is None else reset.timestamps, OFFSETS_MS_MAX)
     lags = partition_lags(committed, offsets)
     new = {} if reset is None else new_offsets(reset, only, lags, offsets)
@@ -95,7 +95,7 @@ async def group_page(request: Request) -> Response:
         group=group,
         group_id=group_id,
         rows=rows_of(request, lags),
-        lag=sum(each.lag or 0 for each in lags),
+        lag=sum(partition.lag or 0 for partition in lags),
         to=request.query_params.get("to", ""),
         given=request.query_params,
         error=error,

@@ -37,10 +37,12 @@ async def page(request: Request) -> Response:
 
 
 def document(request: Request) -> Response:
-    """A page of the documentation: on the project's site if the package names one, or else from the source tree."""
+    """Returns a page of the documentation: on the project's site if the package names one, or else from the source
+    tree.
+    """
     if (name := request.path_params["name"]) not in _DOCUMENTS:
         raise HTTPException(404)
-    urls = dict(each.split(", ", 1) for each in metadata.metadata("klamm").get_all("Project-URL") or ())
+    urls = dict(line.split(", ", 1) for line in metadata.metadata("klamm").get_all("Project-URL") or ())
     if site := urls.get("Documentation"):
         return RedirectResponse(f"{site.rstrip('/')}/{name}/", 303)
     if (file := Path(__file__).parents[2] / "docs" / f"{name}.md").is_file():

@@ -28,7 +28,7 @@ async def page(request: Request) -> Response:
 
 
 async def stream(request: Request) -> Response:
-    """Server-sent events: the newest view, and the moments that the page does not have yet."""
+    """Streams the newest view, and the moments that the page does not have yet, as server-sent events."""
     workspace = visit_of(request).workspace
 
     async def lines() -> AsyncIterator[str]:
@@ -57,9 +57,11 @@ def _summary(moment: Moment) -> dict[str, Any]:
 
 
 async def moment(request: Request) -> Response:
-    """The cluster as it was right after some events."""
-    found = visit_of(request).workspace.watcher.moment(int(request.path_params["number"]))
-    return JSONResponse(None if found is None else found.view.to_json(), 404 if found is None else 200)
+    """Returns the cluster as it was right after some events."""
+    kept_moment = visit_of(request).workspace.watcher.moment(int(request.path_params["number"]))
+    return JSONResponse(
+        None if kept_moment is None else kept_moment.view.to_json(), 404 if kept_moment is None else 200
+    )
 
 
 async def _act(request: Request, form: FormData) -> str:

@@ -33,7 +33,10 @@ _STARTS: Final = ("newest", "oldest", "offset", "time")
 
 
 def _query(topic: str, given: Mapping[str, str], limit_max: int) -> Query:
-    """:raises ValueError: a field has something else than a number, or the filter cannot be read"""
+    """Reads a query from the fields of the search form.
+
+    :raises ValueError: a field has something else than a number, or the filter cannot be read
+    """
     partition, at, limit = (given.get(name, "").strip() for name in ("partition", "at", "limit"))
     start = given.get("start", _STARTS[0])
     if start == "time" and not at.isdecimal():
@@ -53,15 +56,17 @@ def _query(topic: str, given: Mapping[str, str], limit_max: int) -> Query:
 
 
 async def unreadable_partitions(request: Request, name: str) -> frozenset[int]:
-    """Partitions of the topic that a search would have to wait for: they have no leader, or it cannot answer.
+    """Returns partitions of the topic that a search would have to wait for: they have no leader, or it cannot answer.
 
     :raises KafkaError: the topic does not exist, or the visitor may not see it
     """
     visit = visit_of(request)
     (topic,) = await visit.admin().describe_topics([name])
-    led = {(name, each.partition) for each in topic.partitions} - await visit.workspace.watcher.without_leader()
+    led = {
+        (name, partition.partition) for partition in topic.partitions
+    } - await visit.workspace.watcher.without_leader()
     ends = await visit.admin().list_offsets(dict.fromkeys(led, LATEST), within_ms=OFFSETS_MS_MAX)
-    return frozenset(each.partition for each in topic.partitions if (name, each.partition) not in ends)
+    return frozenset(partition.partition for partition in topic.partitions if (name, partition.partition) not in ends)
 
 
 async def page(request: Request) -> Response:
@@ -104,7 +109,7 @@ async def _checked_query(request: Request, given: Mapping[str, str], limit_max: 
 
 
 async def live(request: Request) -> Response:
-    """Server-sent events, each with the HTML of a new record."""
+    """Streams server-sent events, each with the HTML of a new record."""
     query, workspace = await _checked_query(request, request.query_params, _SHOWN_MAX), visit_of(request).workspace
 
     async def lines() -> AsyncIterator[str]:
@@ -117,11 +122,11 @@ async def live(request: Request) -> Response:
 
 
 async def export(request: Request) -> Response:
-    """The records that a search finds, as a file. If any may be missing, its last line says why."""
+    """Returns the records that a search finds, as a file. If any may be missing, its last line says why."""
     kind, workspace = request.path_params["kind"], visit_of(request).workspace
     query = await _checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
 
-    async def found() -> AsyncIterator[ShownRecord | str]:
+    async def matches() -> AsyncIterator[ShownRecord | str]:
         scanned = Scanned()
         try:
             async for record in search(workspace.settings, query, scanned, workspace.contents):
@@ -135,7 +140,7 @@ async def export(request: Request) -> Response:
             yield f"these partitions cannot be read now: {', '.join(map(str, sorted(query.without)))}"
 
     return StreamingResponse(
-        _csv(found()) if kind == "csv" else _json(found()),
+        _csv(matches()) if kind == "csv" else _json(matches()),
         media_type="text/csv" if kind == "csv" else "application/x-ndjson",
         headers={"Content-Disposition": f'attachment; filename="{query.topic}.{kind}"'},
     )
@@ -157,7 +162,7 @@ async def _csv(records: AsyncIterator[ShownRecord | str]) -> AsyncIterator[bytes
         if isinstance(record, str):
             yield line("", "", "", _INCOMPLETE, record)
             continue
-        key, value = ("" if each is None else each.text for each in (record.key, record.value))
+        key, value = ("" if content is None else content.text for content in (record.key, record.value))
         yield line(record.partition, record.offset, record.timestamp, key, value)
 
 
@@ -171,7 +176,7 @@ def _harmless(cell: str) -> str:
 
 
 async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes, str]:
-    """A typed key or value, and the name of the schema with which it was encoded."""
+    """Returns a typed key or value, and the name of the schema with which it was encoded."""
     text, message = str(form.get(part, "")), str(form.get(f"{part}_message", "")).strip()
     if "as_text" in form or (part == "key" and not text):
         return text.encode(), ""

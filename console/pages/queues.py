@@ -40,12 +40,12 @@ async def listing(request: Request) -> Response:
         with suppress(KafkaError):  # the row then has question marks
             offsets = await admin.list_share_group_offsets(group_id)
             backlogs[group_id] = backlog_of(offsets.values())
-            scheduled[group_id] = await admin.count_scheduled({each.topic for each in offsets})
+            scheduled[group_id] = await admin.count_scheduled({partition.topic for partition in offsets})
             dead[group_id] = await admin.count_dead_letters(group_id)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
-            await asyncio.gather(*(ask(each.group_id) for each in groups.items))
+            await asyncio.gather(*(ask(group.group_id) for group in groups.items))
     return render(
         request, "queues.html", groups=groups, backlogs=backlogs, scheduled=scheduled, dead=dead, wanted=wanted
     )
@@ -60,9 +60,9 @@ async def queue_page(request: Request) -> Response:
     offsets = await admin.list_share_group_offsets(group_id)
     resource = queues.group_resource(group_id)
     described = await if_allowed(admin.describe_configs([resource]))
-    settings = None if described is None else {each.name: each.value for each in described[resource]}
+    settings = None if described is None else {entry.name: entry.value for entry in described[resource]}
     topic = None if settings is None else settings.get(DEAD_LETTER_TOPIC) or ""
-    own = {each.name for each in (described or {}).get(resource, ()) if each.source == "GROUP"}
+    own = {entry.name for entry in (described or {}).get(resource, ()) if entry.source == "GROUP"}
     new_defaults = {name: shown_value(name, value) for name, value in DEFAULTS.items() if name not in own}
     letters: list[ShownRecord] = []
     scanned, error = Scanned(), ""
@@ -77,11 +77,11 @@ async def queue_page(request: Request) -> Response:
         group=group,
         rows=rows_of(request, sorted(offsets.items())),
         backlog=backlog_of(offsets.values()),
-        scheduled=await admin.count_scheduled({each.topic for each in offsets}),
+        scheduled=await admin.count_scheduled({partition.topic for partition in offsets}),
         topic=topic,
         usual_topic=dead_letter_topic_of(group_id),
         letters=letters,
-        sent_until={name.partition: each.offset for name, each in (sent or {}).items() if name.topic == topic},
+        sent_until={name.partition: end.offset for name, end in (sent or {}).items() if name.topic == topic},
         scanned=scanned,
         error=error,
         origin_of=origin_of,
@@ -92,7 +92,7 @@ async def queue_page(request: Request) -> Response:
 
 
 async def _dead_letters(request: Request, group_id: str, topic: str, scanned: Scanned) -> list[ShownRecord]:
-    """The newest first.
+    """Returns dead letters, the newest first.
 
     :raises KafkaError: the topic is missing, or the visitor may not read it
     """
@@ -104,7 +104,7 @@ async def _dead_letters(request: Request, group_id: str, topic: str, scanned: Sc
 
 async def _create(request: Request, form: FormData) -> str:
     admin, name, topic = visit_of(request).admin(), text_of(form, "name"), str(form.get("topic", "")).strip()
-    if any(each.group_id == name for each in await admin.list_share_groups()):
+    if any(group.group_id == name for group in await admin.list_share_groups()):
         raise ValueError(f"the queue {name} exists already")
     await _settings(request, name)
     await admin.ensure_queue(name, topics=[topic or name])
@@ -121,9 +121,12 @@ async def _add_dead_letter_topic(request: Request, form: FormData) -> str:
 
 
 async def _settings(request: Request, name: str) -> dict[str, str]:
-    """Call this before `ensure_queue`, which silently changes nothing for a user who may not see the settings."""
+    """Returns the settings of a queue.
+
+    Call this before `ensure_queue`, which silently changes nothing for a user who may not see the settings.
+    """
     (entries,) = (await visit_of(request).admin().describe_configs([queues.group_resource(name)])).values()
-    return {each.name: each.value for each in entries}
+    return {entry.name: entry.value for entry in entries}
 
 
 ROUTES = [

@@ -20,7 +20,10 @@ _COMMANDS: Final = {
 
 
 def repair_of(fault: Problem) -> str | None:
-    """Only the node knows whether a fault needs a person's decision, and its message then names the command."""
+    """Returns the name of the repair that a fault needs, if any.
+
+    Only the node knows whether a fault needs a person's decision, and its message then names the command.
+    """
     return next((name for name, command in _COMMANDS.items() if command in fault.message), None)
 
 
@@ -30,7 +33,7 @@ async def _repair(request: Request, form: FormData) -> str:
     if text_of(form, "confirmation") != partition.topic:
         raise ValueError("to confirm this, type the name of the topic")
     faults, seen = (await admin.describe_cluster()).problems.faults, (*partition, form.get("message"))
-    fault = next((each for each in faults if (each.topic, each.partition, each.message) == seen), None)
+    fault = next((fault for fault in faults if (fault.topic, fault.partition, fault.message) == seen), None)
     match fault and repair_of(fault):
         case "give-up":
             ranges = ", ".join(f"{first} to {end - 1}" for first, end in await admin.give_up_damaged(partition))

@@ -29,14 +29,17 @@ class _Draft:
 
     @classmethod
     def of(cls, form: FormData) -> _Draft:
-        """:raises ValueError: a field is empty or not valid"""
+        """Reads a draft from a form.
+
+        :raises ValueError: a field is empty or not valid
+        """
         lines = filter(str.strip, str(form.get("references", "")).splitlines())
         text = text_of(form, "schema").replace("\r\n", "\n")  # as browsers send every line
         return cls(_subject_in(form), SchemaType(text_of(form, "type")), text, tuple(map(_reference, lines)))
 
     @property
     def body(self) -> dict[str, Any]:
-        references = [each._asdict() for each in self.references]
+        references = [reference._asdict() for reference in self.references]
         return {"schema": self.text, "schemaType": self.type, "references": references}
 
 
@@ -76,13 +79,13 @@ async def _try(request: Request, draft: _Draft) -> dict[str, Any]:
         if error.status != 404:
             raise
         # Not every registry checks a subject without versions, so it is asked only if its settings matter.
-        found = await _verdict(request, draft) if forms.hazard else {"is_compatible": True, "reasons": []}
-        return found | {"latest": None}
-    found = await _verdict(request, draft)
+        verdict = await _verdict(request, draft) if forms.hazard else {"is_compatible": True, "reasons": []}
+        return verdict | {"latest": None}
+    verdict = await _verdict(request, draft)
     rules = await registry.ask(rules_of, draft.subject)
     new = Schema(draft.type, forms.stored, imports)
     comparison = await compare(request, new, latest.schema, lenient=rules.is_lenient)
-    return found | {"latest": latest.version, "level": rules.level, "comparison": comparison}
+    return verdict | {"latest": latest.version, "level": rules.level, "comparison": comparison}
 
 
 async def _verdict(request: Request, draft: _Draft) -> dict[str, Any]:
@@ -99,7 +102,7 @@ async def _register(request: Request, form: FormData) -> str:
         "POST", path_of("subjects", draft.subject, "versions"), draft.body, verbose=True
     )
     with expected_shape():
-        warnings = "".join(f" Warning: {each}" for each in response.get("warnings") or ())
+        warnings = "".join(f" Warning: {warning}" for warning in response.get("warnings") or ())
         return f"The schema is registered in {draft.subject} with the id {response['id']}.{warnings}"
 
 

@@ -43,7 +43,10 @@ class Comparison(NamedTuple):
 
 
 def registry_of(request: Request) -> RegistryAccess:
-    """:raises HTTPException: the visitor has none"""
+    """Returns the visitor's schema registry.
+
+    :raises HTTPException: the visitor has none
+    """
     registry = visit_of(request).workspace.contents.registry
     if registry is None:
         raise HTTPException(404, "The console knows no schema registry that you can use.")
@@ -51,24 +54,26 @@ def registry_of(request: Request) -> RegistryAccess:
 
 
 def text_of_schema(schema: Schema) -> str:
-    """The schema as the pages print it."""
+    """Returns the schema as the pages print it."""
     return readable_text(schema.type, schema.text)
 
 
 async def compare(request: Request, new: Schema, old: Schema, *, lenient: bool) -> Comparison:
-    """The changed lines, and what they mean for readers in both directions."""
+    """Returns the changed lines, and what they mean for readers in both directions."""
     lines = await asyncio.to_thread(lambda: diff_lines(text_of_schema(old), text_of_schema(new)))
     if new.type is not old.type:
         return Comparison(lines, {}, f"The format changes from {old.type} to {new.type}. Neither reads the other.")
     sandbox = visit_of(request).workspace.contents.sandbox
     try:
-        return Comparison(lines, {each: await sandbox.compare(new, old, each, lenient=lenient) for each in Direction})
+        return Comparison(
+            lines, {direction: await sandbox.compare(new, old, direction, lenient=lenient) for direction in Direction}
+        )
     except (InvalidSchemaError, OSError) as error:
         return Comparison(lines, {}, f"The schemas cannot be compared: {error}")
 
 
 async def of_topic(request: Request, topic: str) -> list[str] | str | None:
-    """The subjects of a topic, or why they are not known. None without a registry."""
+    """Returns the subjects of a topic, or why they are not known. None without a registry."""
     if (registry := visit_of(request).workspace.contents.registry) is None:
         return None
     try:
@@ -85,8 +90,8 @@ async def listing(request: Request) -> Response:
     wanted, context = given.get("name", ""), given.get("context", "")
     names = await contents.registry.ask(subject_names, "deleted" in given)
     context_by_name = {name: context_of(name) or _DEFAULT_CONTEXT for name in names}
-    found = [name for name in names if wanted.lower() in name.lower() and context in ("", context_by_name[name])]
-    subjects = rows_of(request, found)
+    matching = [name for name in names if wanted.lower() in name.lower() and context in ("", context_by_name[name])]
+    subjects = rows_of(request, matching)
     return render(
         request,
         "schemas.html",
@@ -111,7 +116,7 @@ async def subject_page(request: Request) -> Response:
         raise HTTPException(400, "The address names no subject.")
     subject = await registry.ask(describe_subject, name, _version_in(request, "version"))
     shown = subject.shown
-    earlier = max((each for each in subject.versions if each < shown.version), default=None)
+    earlier = max((version for version in subject.versions if version < shown.version), default=None)
     other, comparison = _version_in(request, "from") or earlier, None
     if other is not None:
         old = await registry.ask(get_version, name, other)
@@ -122,7 +127,9 @@ async def subject_page(request: Request) -> Response:
         subject=subject,
         versions=rows_of(request, subject.versions[::-1]),
         referrers=rows_of(request, subject.referrers, "referrers"),
-        references=[each._replace(subject=qualified(each.subject, context_of(name))) for each in shown.references],
+        references=[
+            reference._replace(subject=qualified(reference.subject, context_of(name))) for reference in shown.references
+        ],
         text=await asyncio.to_thread(text_of_schema, shown.schema),
         other=other,
         comparison=comparison,

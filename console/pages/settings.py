@@ -41,7 +41,7 @@ _KINDS: Final = {
 
 async def listing(request: Request) -> Response:
     groups = await visit_of(request).admin().list_config_resources([ConfigResourceType.GROUP])
-    return render(request, "configured.html", rows=rows_of(request, [each.name for each in groups]))
+    return render(request, "configured.html", rows=rows_of(request, [group.name for group in groups]))
 
 
 def _resource(request: Request, configs: dict[str, str | None] | None = None) -> tuple[_Kind, ConfigResource]:
@@ -62,8 +62,8 @@ async def settings_page(request: Request) -> Response:
         name=resource.name,
         action=f"/settings/{request.path_params['kind']}/set?of={quote(resource.name, safe='')}",
         settings=sorted(
-            (each for each in settings if wanted.lower() in each.name.lower()),
-            key=lambda each: each.source != kind.source,
+            (setting for setting in settings if wanted.lower() in setting.name.lower()),
+            key=lambda setting: setting.source != kind.source,
         ),
         wanted=wanted,
     )

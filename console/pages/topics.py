@@ -26,8 +26,8 @@ from .repairs import repair_of
 async def _listed(request: Request) -> Rows[TopicInfo]:
     wanted, internal = request.query_params.get("name", "").lower(), "internal" in request.query_params
     topics = await visit_of(request).admin().describe_topics()
-    shown = (each for each in topics if internal or not (each.is_system or each.delays_for))
-    return rows_of(request, [each for each in shown if wanted in each.name.lower()])
+    shown = (topic for topic in topics if internal or not (topic.is_system or topic.delays_for))
+    return rows_of(request, [topic for topic in shown if wanted in topic.name.lower()])
 
 
 async def listing(request: Request) -> Response:
@@ -60,9 +60,9 @@ def _state(request: Request, topic: TopicInfo) -> str:
 
 
 def _lags(groups: Mapping[str, Committed], offsets: Offsets) -> list[tuple[str, int | None]]:
-    """Each group with its lag in one topic, or None if the end of a partition is unknown."""
-    lags = {name: [each.lag for each in partition_lags(groups[name], offsets.of)] for name in sorted(groups)}
-    return [(name, None if None in found else sum(filter(None, found))) for name, found in lags.items()]
+    """Returns each group with its lag in one topic, or None if the end of a partition is unknown."""
+    lags = {name: [partition.lag for partition in partition_lags(groups[name], offsets.of)] for name in sorted(groups)}
+    return [(name, None if None in group_lags else sum(filter(None, group_lags))) for name, group_lags in lags.items()]
 
 
 async def topic_page(request: Request) -> Response:
@@ -74,14 +74,16 @@ async def topic_page(request: Request) -> Response:
     )
     resource = ConfigResource(ConfigResourceType.TOPIC, name)
     settings = await if_allowed(admin.describe_configs([resource]))
-    moves = await if_allowed(admin.list_partition_reassignments([(name, each.partition) for each in partitions.items]))
+    moves = await if_allowed(
+        admin.list_partition_reassignments([(name, partition.partition) for partition in partitions.items])
+    )
     tiers = await tiers_of(admin, topic) if settings is None or may_be_tiered(settings[resource]) else {}
     reported = of_topic(name, _reported(request))
     return render(
         request,
         "topic.html",
         faults=fault_lines(reported),
-        repairs=[(each, repair_of(each)) for each in reported.faults if repair_of(each)],
+        repairs=[(fault, repair_of(fault)) for fault in reported.faults if repair_of(fault)],
         notes=note_lines(reported),
         topic=topic,
         state=_state(request, topic),
@@ -95,7 +97,7 @@ async def topic_page(request: Request) -> Response:
         subjects=subjects,
         has_all_groups=readers.is_complete,
         settings=None if settings is None else topic_settings(settings[resource]),
-        moves={partition.partition: each for partition, each in (moves or {}).items()},
+        moves={partition.partition: move for partition, move in (moves or {}).items()},
     )
 
 
@@ -121,7 +123,9 @@ async def _delete(request: Request, form: FormData) -> str:
     if text_of(form, "confirmation") != name:
         raise ValueError("to delete the topic with all its records, type its name")
     admin = visit_of(request).admin()
-    await admin.delete_topics({name, *(each.name for each in await admin.describe_topics() if each.main_topic == name)})
+    await admin.delete_topics(
+        {name, *(topic.name for topic in await admin.describe_topics() if topic.main_topic == name)}
+    )
     return f"The topic {name} was deleted."
 
 

@@ -20,9 +20,13 @@ _NOT_OPEN = ("Empty", "CompleteCommit", "CompleteAbort", "Dead")
 
 async def listing(request: Request) -> Response:
     admin, wanted = visit_of(request).admin(), request.query_params.get("name", "")
-    listed = [each for each in await admin.list_transactions() if wanted.lower() in each.transactional_id.lower()]
-    ids = rows_of(request, sorted(listed, key=lambda each: each.state in _NOT_OPEN))
-    names = [each.transactional_id for each in ids.items]
+    listed = [
+        transaction
+        for transaction in await admin.list_transactions()
+        if wanted.lower() in transaction.transactional_id.lower()
+    ]
+    ids = rows_of(request, sorted(listed, key=lambda transaction: transaction.state in _NOT_OPEN))
+    names = [transaction.transactional_id for transaction in ids.items]
     described = {}
     with suppress(TransactionalIdNotFoundError):  # one has just expired; the rows then have only what was listed
         described = await admin.describe_transactions(names)
@@ -53,9 +57,9 @@ async def _abort(request: Request, form: FormData) -> str:
 async def _abort_hanging(request: Request, form: FormData) -> str:
     admin, producer_id = visit_of(request).admin(), number_of(form, "producer_id")
     where = TopicPartition(text_of(form, "topic"), number_of(form, "partition"))
-    found = await admin.list_open_transactions()
+    open_transactions = await admin.list_open_transactions()
     try:
-        entry = hanging_transaction(found, where, producer_id)
+        entry = hanging_transaction(open_transactions, where, producer_id)
     except KafkaError as error:
         raise ValueError(str(error)) from None  # nothing was changed
     await admin.abort_transaction(entry.abort_spec)

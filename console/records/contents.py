@@ -61,7 +61,7 @@ class ShownRecord:
     @property
     def searched(self) -> str:
         """The text that a search looks through, in lower case."""
-        parts = [each.text for each in (self.key, self.value) if each is not None]
+        parts = [content.text for content in (self.key, self.value) if content is not None]
         parts += [f"{name}={text}" for name, text in self.headers]
         return "\n".join(parts).lower()
 
@@ -70,7 +70,7 @@ class Contents:
     """What visitors with the same login see of records and schemas."""
 
     def __init__(self, settings: ConsoleSettings | None = None, of_cluster: RegistrySettings | None = None) -> None:
-        """A registry in `settings` comes before that of the cluster.
+        """Sets up the decoding of records. A registry in `settings` comes before that of the cluster.
 
         :raises ValueError, OSError: the URL of the registry, or a file for TLS, cannot be used
         """
@@ -82,7 +82,7 @@ class Contents:
         self.sandbox: Final = Sandbox()
 
     def for_user(self, user: str, password: str) -> Contents:
-        """For a visitor who has logged in. It shares the sandbox, and needs no `close`.
+        """Returns a copy for a visitor who has logged in. It shares the sandbox, and needs no `close`.
 
         A registry that is not known to have the cluster's users gets no visitor's password, and is only asked for the
         schemas of records.
@@ -103,13 +103,13 @@ class Contents:
         await self.sandbox.close()
 
     def hides_in(self, topic: str) -> bool:
-        """True if parts of the topic's records are hidden."""
+        """Returns True if parts of the topic's records are hidden."""
         return mask_of(topic, self._settings.masks) != TopicMask()
 
     def encodes_in(self, topic: str) -> bool:
-        """True if `encode` looks for a schema."""
+        """Returns True if `encode` looks for a schema."""
         schemas = self._settings.schemas_of(topic)
-        return any(each is not None for each in (self.registry, schemas.key, schemas.value))
+        return any(source is not None for source in (self.registry, schemas.key, schemas.value))
 
     async def show(self, topic: str, records: Sequence[ConsumerRecord]) -> list[ShownRecord]:
         """Decodes and masks records of one topic."""
@@ -166,18 +166,18 @@ class Contents:
             results = iter(await self.sandbox.decode(jobs) if jobs else ())
         except OSError as error:
             results = iter([Decoded(problem=str(error))] * len(jobs))
-        found = []
+        contents = []
         for content, job in prepared:
             if content is not None and job is not None:
                 decoded = next(results)
                 content = replace(content, text=decoded.text or content.text, problem=decoded.problem)
-            found.append(content)
-        return found
+            contents.append(content)
+        return contents
 
     async def _prepare(
         self, topic: str, record: ConsumerRecord, part: Part, file: FileSchema | None
     ) -> tuple[Content | None, Job | None]:
-        """What is shown if it is not decoded, and how to decode it."""
+        """Returns what is shown if it is not decoded, and how to decode it."""
         data = record.key if part == "key" else record.value
         if data is None:
             return None, None
@@ -200,7 +200,7 @@ class Contents:
 
 
 def _number(text: str) -> float | str:
-    """JSON has no infinity, so a number that is too large stays text."""
+    """Reads a number. JSON has no infinity, so a number that is too large stays text."""
     return number if math.isfinite(number := float(text)) else text
 
 
@@ -215,7 +215,7 @@ def _masked(content: Content | None, fields: frozenset[str]) -> Content | None:
 
 
 def shown(data: bytes | None) -> str:
-    """Bytes as people can read them: text as it is, anything else in hexadecimal. Large ones are shortened."""
+    """Returns bytes as people can read them: text as it is, anything else in hexadecimal. Large ones are shortened."""
     if data is None:
         return ""
     if len(data) > USUAL_BATCH_BYTES_MAX:

@@ -32,11 +32,14 @@ class Condition:
     number: int | float | None = None  # the text as a number, unless it was in quotes
 
     def holds(self, data: Any) -> bool:
-        """For a list, one of its items must fit; with `!=`, all must differ."""
-        found = list(_values(data, self.path))
+        """Returns True if the data meet the condition.
+
+        For a list, one of its items must fit; with `!=`, all must differ.
+        """
+        values = list(_values(data, self.path))
         if self.sign == "!=":
-            return bool(found) and not any(map(self._equals, found))
-        return any(map(self._fits, found))
+            return bool(values) and not any(map(self._equals, values))
+        return any(map(self._fits, values))
 
     def _equals(self, value: Any) -> bool:
         if self.number is not None and _is_number(value):
@@ -54,7 +57,7 @@ class Condition:
 
 
 def parse_filter(text: str) -> tuple[Condition, ...]:
-    """The conditions that must all hold.
+    """Returns the conditions that must all hold.
 
     :raises ValueError: the text has another form, or is too long
     """
@@ -62,14 +65,14 @@ def parse_filter(text: str) -> tuple[Condition, ...]:
     if len(text) > LENGTH_MAX:
         raise ValueError(f"A filter may have {LENGTH_MAX} characters.")
     while position < len(text):
-        found = _CONDITION.match(text, position)
-        if found is None:
+        match = _CONDITION.match(text, position)
+        if match is None:
             raise ValueError(
                 f"The filter cannot be read from {text[position:]!r} on. Write it like this: total > 100 and "
                 'customer.city = "New York". The operators are = != < <= > >= and ~ (contains).'
             )
-        conditions.append(_condition(found["path"], found["sign"] or "", found["value"] or ""))
-        position = found.end()
+        conditions.append(_condition(match["path"], match["sign"] or "", match["value"] or ""))
+        position = match.end()
     if len(conditions) > CONDITIONS_MAX:
         raise ValueError(f"A filter may have {CONDITIONS_MAX} conditions.")
     return tuple(conditions)
@@ -90,13 +93,13 @@ def _values(data: Any, path: str) -> Iterator[Any]:
     while waiting:
         value, rest = waiting.pop()
         if isinstance(value, list) and value:
-            waiting.extend((each, rest) for each in value)
+            waiting.extend((element, rest) for element in value)
         elif not rest:
             yield value
         elif isinstance(value, dict):
-            for name, each in value.items():
+            for name, member in value.items():
                 if rest.startswith(step := f"{name.lower()}."):
-                    waiting.append((each, rest[len(step) :]))
+                    waiting.append((member, rest[len(step) :]))
 
 
 def _is_number(value: Any) -> bool:
@@ -104,7 +107,7 @@ def _is_number(value: Any) -> bool:
 
 
 def _text_of(value: Any) -> str | None:
-    """None for objects and lists."""
+    """Returns a value as text for comparisons, or None for objects and lists."""
     if isinstance(value, dict | list):
         return None
     return value.lower() if isinstance(value, str) else json.dumps(value)

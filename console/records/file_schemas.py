@@ -27,7 +27,7 @@ class FileSchema(NamedTuple):
 
 
 def load_schema(path: Path, message: str) -> FileSchema:
-    """`message` is the full name of a Protobuf message.
+    """Loads a schema from a file. `message` is the full name of a Protobuf message.
 
     :raises ValueError, OSError: the file cannot be used
     """
@@ -44,19 +44,19 @@ def load_schema(path: Path, message: str) -> FileSchema:
         raise ValueError(f"{path.name}: write it with protoc --include_imports --descriptor_set_out") from None
     for place, file in enumerate(files):  # protoc puts each file after those that it imports
         prefix = f"{file.package}." if file.package else ""
-        if message.startswith(prefix) and (found := _find(file.message_type, message.removeprefix(prefix))):
-            imports = tuple(Import(each.name, _text(each)) for each in files[:place])
+        if message.startswith(prefix) and (indexes := _find(file.message_type, message.removeprefix(prefix))):
+            imports = tuple(Import(imported.name, _text(imported)) for imported in files[:place])
             return FileSchema(
-                path.name, Schema(schema_type, _text(file), imports), message, write_indexes(tuple(found))
+                path.name, Schema(schema_type, _text(file), imports), message, write_indexes(tuple(indexes))
             )
     raise ValueError(f"{path.name} has no message {message}")
 
 
 def _find(messages: Sequence[DescriptorProto], name: str) -> list[int]:
-    """The indexes of a message, which may be nested; none if it is missing."""
+    """Returns the indexes of a message, which may be nested; none if it is missing."""
     indexes = []
     for part in name.split("."):
-        names = [each.name for each in messages]
+        names = [message.name for message in messages]
         if part not in names:
             return []
         indexes.append(names.index(part))

@@ -39,17 +39,17 @@ class TopicMask:
     headers: frozenset[str] = frozenset()
 
     def header(self, name: str, text: str) -> str:
-        """The header as it may be shown."""
+        """Returns the header as it may be shown."""
         return HIDDEN if ALL in self.headers or name.lower() in self.headers else text
 
 
 def mask_of(topic: str, masks: tuple[Mask, ...]) -> TopicMask:
     """Joins all rules for a topic."""
-    found = [mask for mask in masks if fnmatchcase(topic, mask.topics)]
+    matching = [mask for mask in masks if fnmatchcase(topic, mask.topics)]
     return TopicMask(
-        frozenset().union(*(mask.value for mask in found)),
-        frozenset().union(*(mask.key for mask in found)),
-        frozenset().union(*(mask.headers for mask in found)),
+        frozenset().union(*(mask.value for mask in matching)),
+        frozenset().union(*(mask.key for mask in matching)),
+        frozenset().union(*(mask.headers for mask in matching)),
     )
 
 
@@ -59,7 +59,7 @@ def mask_of_record(topic: str, headers: Sequence[tuple[str, bytes | None]], mask
     """
     sources = [(text or b"").decode(errors="replace") for name, text in headers if name == dead_letter_headers.TOPIC]
     own = mask_of(topic, masks)
-    for source in (mask_of(each, masks) for each in sources):
+    for source in (mask_of(source, masks) for source in sources):
         if source != TopicMask():
             names = (name.lower() for name, _ in headers if not name.startswith(dead_letter_headers.PREFIX))
             hidden = {*(names if ALL in source.headers else source.headers), dead_letter_headers.MESSAGE}
@@ -80,19 +80,22 @@ def _hide(content: Any, fields: frozenset[str], path: str, depth: int) -> Any:
         return HIDDEN
     if isinstance(content, dict):
         kept = {}
-        for name, each in content.items():
+        for name, member in content.items():
             inner = f"{path}.{name.lower()}"
-            kept[name] = HIDDEN if _is_hidden(inner, fields) else _hide(each, fields, inner, depth + 1)
+            kept[name] = HIDDEN if _is_hidden(inner, fields) else _hide(member, fields, inner, depth + 1)
         return kept
     if isinstance(content, list):
-        return [_hide(each, fields, path, depth + 1) for each in content]
+        return [_hide(element, fields, path, depth + 1) for element in content]
     if not path:
         return HIDDEN
     return _hide_in_text(content, fields, path, depth) if isinstance(content, str) else content
 
 
 def _hide_in_text(text: str, fields: frozenset[str], path: str, depth: int) -> str:
-    """A text can be JSON itself, as in envelopes. If that is broken, it is hidden if it may have one of the fields."""
+    """Hides fields inside a text.
+
+    A text can be JSON itself, as in envelopes. If that is broken, it is hidden if it may have one of the fields.
+    """
     if not text.lstrip().startswith(("{", "[", '"')):
         return text
     try:
@@ -104,5 +107,5 @@ def _hide_in_text(text: str, fields: frozenset[str], path: str, depth: int) -> s
 
 
 def _is_hidden(path: str, fields: frozenset[str]) -> bool:
-    """`path` begins with a dot."""
+    """Returns True if the field at `path`, which begins with a dot, is hidden."""
     return any(path.endswith(f".{field}") for field in fields)

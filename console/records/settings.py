@@ -53,19 +53,22 @@ class ConsoleSettings:
     masks: tuple[Mask, ...] = ()
 
     def schemas_of(self, topic: str) -> TopicSchemas:
-        """The first entry that fits."""
-        return next((each for each in self.schemas if fnmatchcase(topic, each.topics)), TopicSchemas(topic))
+        """Returns the first entry that fits."""
+        return next((schemas for schemas in self.schemas if fnmatchcase(topic, schemas.topics)), TopicSchemas(topic))
 
     @classmethod
     def load(cls, path: Path) -> ConsoleSettings:
-        """:raises ConsoleSettingsError: it cannot be read, or something in it is not valid"""
+        """Reads the settings from a TOML file.
+
+        :raises ConsoleSettingsError: it cannot be read, or something in it is not valid
+        """
         try:
             content = tomllib.loads(path.read_text(encoding="utf-8"))
             tables = _Table("", content, {"registry", "schemas", "masks"})
             return cls(
                 _registry(tables.table("registry"), path.parent) if "registry" in content else None,
-                tuple(_schemas(each, path.parent) for each in tables.tables("schemas")),
-                tuple(_mask(each) for each in tables.tables("masks")),
+                tuple(_schemas(table, path.parent) for table in tables.tables("schemas")),
+                tuple(_mask(table) for table in tables.tables("masks")),
             )
         except (OSError, ValueError) as error:
             raise ConsoleSettingsError(f"{path}: {error}") from error
@@ -85,19 +88,19 @@ class _Table:
         self.content = content
 
     def text(self, name: str, default: str | None = None) -> str:
-        found = self.content.get(name, default)
-        if not isinstance(found, str) or (not found and default is None):
+        value = self.content.get(name, default)
+        if not isinstance(value, str) or (not value and default is None):
             raise ValueError(f"{self.name} needs {name!r}, a text")
-        return found
+        return value
 
     def table(self, name: str) -> Any:
         return self.content[name]
 
     def tables(self, name: str) -> list[Any]:
-        found = self.content.get(name, [])
-        if not isinstance(found, list):
+        tables = self.content.get(name, [])
+        if not isinstance(tables, list):
             raise ValueError(f"write [[{name}]], because there can be several")
-        return found
+        return tables
 
 
 def _registry(content: Any, folder: Path) -> RegistrySettings:
@@ -115,14 +118,14 @@ def _registry(content: Any, folder: Path) -> RegistrySettings:
 
 def _schemas(content: Any, folder: Path) -> TopicSchemas:
     table = _Table("schemas", content, {"topics", *_PARTS, *(f"{part}_message" for part in _PARTS)})
-    found = {
+    schemas = {
         part: load_schema(folder / file, table.text(f"{part}_message", ""))
         for part in _PARTS
         if (file := table.text(part, ""))
     }
-    if not found:
+    if not schemas:
         raise ValueError("schemas needs 'value' or 'key', a file")
-    return TopicSchemas(table.text("topics"), **found)
+    return TopicSchemas(table.text("topics"), **schemas)
 
 
 def _mask(content: Any) -> Mask:
@@ -134,9 +137,9 @@ def _mask(content: Any) -> Mask:
     return Mask(table.text("topics"), **fields)
 
 
-def _fields(part: str, found: Any) -> frozenset[str]:
-    if found == ALL:
+def _fields(part: str, names: Any) -> frozenset[str]:
+    if names == ALL:
         return frozenset([ALL])
-    if not isinstance(found, list) or not found or not all(isinstance(each, str) and each.strip(".") for each in found):
+    if not isinstance(names, list) or not names or not all(isinstance(name, str) and name.strip(".") for name in names):
         raise ValueError(f'masks: {part} must be a list of fields, or "{ALL}" for all of it')
-    return frozenset(each.lower() for each in found)
+    return frozenset(name.lower() for name in names)

@@ -18,7 +18,7 @@ _KINDS: Final = ("leader", "moved", "left", "joined")
 
 
 def events_between(old: ClusterView, new: ClusterView) -> list[Event]:
-    """What happened, in the order in which it makes sense."""
+    """Returns what happened, in the order in which it makes sense."""
     return [
         *_processes(old, new),
         *_controller(old, new),
@@ -58,7 +58,10 @@ _IS_BACK: Final = (
 
 
 def _processes(old: ClusterView, new: ClusterView) -> Iterator[Event]:
-    """A broker and a controller that share a process fail together, so that is one event."""
+    """Yields the events for processes whose state has changed.
+
+    A broker and a controller that share a process fail together, so that is one event.
+    """
     before = {broker.broker_id: broker.process for broker in old.brokers}
     for broker in new.brokers:
         was, now = before.get(broker.broker_id), broker.process
@@ -188,7 +191,7 @@ def _partitions(old: ClusterView, new: ClusterView) -> Iterator[Event]:
 
 
 def _how(was: PartitionView, now: PartitionView, alive: set[int]) -> str:
-    """How the new leader got its role."""
+    """Returns how the new leader got its role."""
     if now.leader is None:
         return "none"
     if now.unclean_leader_epoch > was.leader_epoch:

@@ -102,12 +102,12 @@ class History:
             self.groups = {name: self.groups.get(name) or Series() for name in names}
         topics = ((series, self.rates.get(name, Rates())) for name, series in self.topics.items())
         for series, rates in ((self.cluster, total), *topics):
-            for each, rate in zip(series, rates, strict=True):
-                each.add(rate, len(times))
-        for name, each in self.groups.items():
+            for rate_series, rate in zip(series, rates, strict=True):
+                rate_series.add(rate, len(times))
+        for name, lag_series in self.groups.items():
             lag = sample.lags.get(name, Lag())
             # Jobs that retention has deleted must not look as if workers had finished them.
-            each.add(lag.records if lag.deleted == last.lags.get(name, lag).deleted else nan, len(times))
+            lag_series.add(lag.records if lag.deleted == last.lags.get(name, lag).deleted else nan, len(times))
 
 
 def to_keep(kept: Iterable[str], present: Sequence[str], count_max: int) -> list[str]:
@@ -117,7 +117,10 @@ def to_keep(kept: Iterable[str], present: Sequence[str], count_max: int) -> list
 
 
 def _rates(topic: TopicInfo, last: Sample, sample: Sample) -> Rates:
-    """The rates are known only if the same leaders have counted the same topic all the time."""
+    """Returns the rates of a topic.
+
+    They are known only if the same leaders have counted the same topic all the time.
+    """
     before, leaders = (last.topics or {}).get(topic.name), _leaders(topic)
     if before is None or before.topic_id != topic.topic_id or _leaders(before) != leaders or not leaders:
         return Rates()
@@ -132,9 +135,13 @@ def _rates(topic: TopicInfo, last: Sample, sample: Sample) -> Rates:
 
 
 def _leaders(topic: TopicInfo) -> list[tuple[int, int, int]]:
-    return [(each.partition, each.leader, each.leader_epoch) for each in topic.partitions if each.leader is not None]
+    return [
+        (partition.partition, partition.leader, partition.leader_epoch)
+        for partition in topic.partitions
+        if partition.leader is not None
+    ]
 
 
 def _sum(parts: Iterable[Sequence[float]]) -> Rates:
-    """A gap in one part is a gap in the sum."""
+    """Adds up rates. A gap in one part is a gap in the sum."""
     return Rates(*map(sum, zip((0, 0, 0), *parts, strict=True)))

@@ -238,18 +238,22 @@ _OTHER: Final = _Story("info", "{who} has reported something", "", "damage")
 
 def problem_events(old: ProblemList, new: ProblemList) -> Iterator[Event]:
     """Returns the problems that began, were repaired or ended. Partitions with the same problem share one event."""
-    before = {_identity(each) for each in (*old.faults, *old.notices)}
-    begun = [each for each in (*new.faults, *new.notices) if _identity(each) not in before]
+    before = {_identity(problem) for problem in (*old.faults, *old.notices)}
+    begun = [problem for problem in (*new.faults, *new.notices) if _identity(problem) not in before]
     known = set(old.events)
-    happened = [each for each in new.events if each not in known]
+    happened = [problem for problem in new.events if problem not in known]
     for group in _grouped((*begun, *happened)):
         story = _STORIES.get(group[0].kind, _OTHER)
         yield Event(story.kind, _title(story.title, group), f"{story.why} {group[0].message}".strip(), story.lesson)
     if new.faults_left_out:  # a fault that is no longer listed may only have been left out
         return
-    lasting = {_identity(each) for each in new.faults}
-    superseded = {_identity(each)[1:] for each in (*begun, *happened)}
-    ended = [each for each in old.faults if _identity(each) not in lasting and _identity(each)[1:] not in superseded]
+    lasting = {_identity(problem) for problem in new.faults}
+    superseded = {_identity(problem)[1:] for problem in (*begun, *happened)}
+    ended = [
+        problem
+        for problem in old.faults
+        if _identity(problem) not in lasting and _identity(problem)[1:] not in superseded
+    ]
     for group in _grouped(ended):
         if (story := _STORIES.get(group[0].kind, _OTHER)).over:
             yield Event("good", _title(story.over, group), "The problem is no longer reported.", story.lesson)
@@ -262,7 +266,9 @@ def with_last_known(old: ProblemList, new: ProblemList, is_silent: Callable[[int
     """
 
     def kept(earlier: Sequence[Problem], now: Sequence[Problem]) -> tuple[Problem, ...]:
-        silent = [each for each in earlier if is_silent(each.broker_id if each.controller_id is None else None)]
+        silent = [
+            problem for problem in earlier if is_silent(problem.broker_id if problem.controller_id is None else None)
+        ]
         return tuple(dict.fromkeys((*silent, *now)))
 
     return replace(
@@ -291,5 +297,5 @@ def _title(template: str, group: Sequence[Problem]) -> str:
     )
     if first.topic is None:
         return title[0].upper() + title[1:]
-    names = dict.fromkeys(subject_of(replace(each, broker_id=None)) for each in group)
+    names = dict.fromkeys(subject_of(replace(problem, broker_id=None)) for problem in group)
     return f"{partition_list(list(names))}: {title}"

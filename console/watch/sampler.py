@@ -42,7 +42,7 @@ class Sampler:
                 async with asyncio.timeout(_RESPONSE_S_MAX):
                     admin = self._admin()
                     await admin.check_connection()
-                    topics = {each.name: each for each in await admin.describe_topics()}
+                    topics = {topic.name: topic for topic in await admin.describe_topics()}
                     traffic, lags = await asyncio.gather(admin.describe_traffic(), self._lags(admin))
                     sample = Sample(sample.time_ms, topics, traffic, lags)
             self.history.add(sample)
@@ -52,7 +52,7 @@ class Sampler:
         self._refused_s = {name: at for name, at in self._refused_s.items() if time.monotonic() - at < _REFUSAL_S}
         with suppress(KafkaError, TimeoutError):  # while a coordinator is missing, the groups stay the same
             async with asyncio.timeout(_STEP_MS_MAX / 1000):
-                types = {each.group_id: each.type for each in await admin.list_consumer_groups(complete=True)}
+                types = {group.group_id: group.type for group in await admin.list_consumer_groups(complete=True)}
             names = to_keep(self.group_types, [name for name in types if name not in self._refused_s], GROUPS_MAX)
             self.group_types = {name: types[name] for name in names}
         lags, waiting = dict.fromkeys(self.group_types, Lag()), iter(tuple(self.group_types))
@@ -78,7 +78,7 @@ class Sampler:
         with suppress(KafkaError):
             ends = await offsets_by_time_within(admin, set().union(*committed.values()), [LATEST], _STEP_MS_MAX)
             for name, offsets in committed.items():
-                found = [each.lag for each in partition_lags(offsets, ends)]
-                if found and None not in found:
-                    lags[name] = Lag(sum(filter(None, found)))
+                group_lags = [partition.lag for partition in partition_lags(offsets, ends)]
+                if group_lags and None not in group_lags:
+                    lags[name] = Lag(sum(filter(None, group_lags)))
         return lags

@@ -62,11 +62,11 @@ class LocalNodes:
     """Facts that only the machine of a local cluster knows. This base class stands for a remote cluster."""
 
     def processes(self) -> Mapping[str, str]:
-        """ "running", "paused", "down" or `CUT_OFF`, by the nodes' names."""
+        """Returns "running", "paused", "down" or `CUT_OFF`, by the nodes' names."""
         return {}
 
     def combined(self) -> tuple[int, ...]:
-        """The numbers for which a broker and a controller are one process."""
+        """Returns the numbers for which a broker and a controller are one process."""
         return ()
 
     async def replicas(self) -> Mapping[int, Replicas]:
@@ -126,15 +126,15 @@ class Watcher:
             self._take(_Seen(_with_processes(self._full_view, processes), _with_processes(self.view, processes)))
 
     async def without_leader(self) -> Set[Name]:
-        """The partitions that have no leader now, so that nobody can say where their logs end.
+        """Returns the partitions that have no leader now, so that nobody can say where their logs end.
 
         :raises KafkaError: no broker answers
         """
         await self._metadata(self._nodes.processes())
-        return {(each.topic, each.partition) for each in self._partitions if each.leader is None}
+        return {(partition.topic, partition.partition) for partition in self._partitions if partition.leader is None}
 
     def moment(self, number: int) -> Moment | None:
-        """One of the kept moments."""
+        """Returns one of the kept moments."""
         return next((moment for moment in self.moments if moment.number == number), None)
 
     def _take(self, seen: _Seen) -> None:
@@ -159,33 +159,38 @@ class Watcher:
             controller_epoch=0 if cluster.quorum is None else cluster.quorum.controller_epoch,
             brokers=tuple(
                 BrokerView(
-                    each.broker_id,
-                    f"{each.host}:{each.port}",
-                    each.fenced,
-                    each.in_controlled_shutdown,
-                    processes.get(f"broker-{each.broker_id}"),
-                    leads[each.broker_id],
+                    broker.broker_id,
+                    f"{broker.host}:{broker.port}",
+                    broker.fenced,
+                    broker.in_controlled_shutdown,
+                    processes.get(f"broker-{broker.broker_id}"),
+                    leads[broker.broker_id],
                 )
-                for each in cluster.brokers
+                for broker in cluster.brokers
             ),
             partitions=self._partitions,
             controllers=_controllers(cluster, processes),
             combined=self._nodes.combined(),
             reported=self._last_known(cluster),
             is_test_cluster=cluster.is_test_cluster,
-            full_brokers=tuple(each.broker_id for each in cluster.brokers if each.disk_state == "full"),
+            full_brokers=tuple(broker.broker_id for broker in cluster.brokers if broker.disk_state == "full"),
         )
         partitions = tuple(
-            replace(_with_offsets(each, high_watermarks, replicas), faults=faults.get((each.topic, each.partition), {}))
-            for each in shown
+            replace(
+                _with_offsets(partition, high_watermarks, replicas),
+                faults=faults.get((partition.topic, partition.partition), {}),
+            )
+            for partition in shown
         )
-        found = outages(cluster, self._described, full.controllers, full.combined)
-        return _Seen(full, replace(full, partitions=partitions, left_out=left_out, reported=cluster.problems), found)
+        current_outages = outages(cluster, self._described, full.controllers, full.combined)
+        return _Seen(
+            full, replace(full, partitions=partitions, left_out=left_out, reported=cluster.problems), current_outages
+        )
 
     def _last_known(self, cluster: ClusterInfo) -> ProblemList:
         if self._full_view is None:
             return cluster.problems
-        silent = {*cluster.problems.unheard_brokers, *(each.broker_id for each in cluster.brokers if each.fenced)}
+        silent = {*cluster.problems.unheard_brokers, *(broker.broker_id for broker in cluster.brokers if broker.fenced)}
         return with_last_known(
             self._full_view.reported, cluster.problems, lambda node: cluster.controller_id is None or node in silent
         )
@@ -200,9 +205,11 @@ class Watcher:
         source, cluster = await self._best_source(admin, processes)
         if source is None or cluster.metadata_end_offset != self._end_offset:
             topics = await admin.describe_topics(broker_id=source)
-            self._described = tuple(each for topic in topics if not topic.is_internal for each in topic.partitions)
+            self._described = tuple(
+                partition for topic in topics if not topic.is_internal for partition in topic.partitions
+            )
             self._partitions = tuple(
-                _partition(each) for topic in topics if not topic.is_system for each in topic.partitions
+                _partition(partition) for topic in topics if not topic.is_system for partition in topic.partitions
             )
             self._end_offset = -1 if source is None else cluster.metadata_end_offset
         return cluster
@@ -213,23 +220,25 @@ class Watcher:
         The broker is None if any may answer.
         """
         known = () if self._full_view is None else self._full_view.brokers
-        usable = [each for each in known if processes.get(f"broker-{each.broker_id}", "running") == "running"]
-        found: tuple[int | None, ClusterInfo] | None = None
-        for broker in sorted(usable, key=lambda each: (each.fenced, each.broker_id != self._source)):
+        usable = [broker for broker in known if processes.get(f"broker-{broker.broker_id}", "running") == "running"]
+        fallback: tuple[int | None, ClusterInfo] | None = None
+        for broker in sorted(usable, key=lambda broker: (broker.fenced, broker.broker_id != self._source)):
             with contextlib.suppress(KafkaError, TimeoutError):
                 async with asyncio.timeout(_ATTEMPT_S_MAX):
                     cluster = await admin.describe_cluster(broker_id=broker.broker_id)
-                found = found or (broker.broker_id, cluster)
+                fallback = fallback or (broker.broker_id, cluster)
                 if cluster.quorum is not None:
                     self._source = broker.broker_id
                     return broker.broker_id, cluster
-        return found or (None, await admin.describe_cluster())
+        return fallback or (None, await admin.describe_cluster())
 
     async def _high_watermarks(self, partitions: Sequence[PartitionView]) -> Mapping[Any, int]:
-        led = {(each.topic, each.partition): LATEST for each in partitions if each.leader is not None}
+        led = {
+            (partition.topic, partition.partition): LATEST for partition in partitions if partition.leader is not None
+        }
         with contextlib.suppress(KafkaError):  # the user may not read
             offsets = await self._admin().list_offsets(led, within_ms=_OFFSETS_MS_MAX)
-            return {name: each.offset for name, each in offsets.items() if each is not None}
+            return {name: end.offset for name, end in offsets.items() if end is not None}
         return {}
 
 
@@ -244,7 +253,10 @@ class _Seen(NamedTuple):
 def most_urgent(
     partitions: tuple[PartitionView, ...], count: int, faulty: Set[Name] = frozenset()
 ) -> tuple[PartitionView, ...]:
-    """At most `count` of them, in their order. If there are more, those with problems are preferred."""
+    """Returns the `count` partitions that need attention most, in their original order.
+
+    If there are more, those with problems are preferred.
+    """
     if len(partitions) <= count:
         return partitions
     places = sorted(range(len(partitions)), key=lambda place: _is_well(partitions[place], faulty))[:count]
@@ -258,11 +270,11 @@ def _is_well(partition: PartitionView, faulty: Set[Name]) -> bool:
 
 
 def _replica_faults(reported: ProblemList) -> dict[Name, dict[int, str]]:
-    found: dict[Name, dict[int, str]] = {}
+    faults: dict[Name, dict[int, str]] = {}
     for fault in reported.faults:
         if fault.topic is not None and fault.partition is not None and fault.broker_id is not None:
-            found.setdefault((fault.topic, fault.partition), {})[fault.broker_id] = state_of(fault)
-    return found
+            faults.setdefault((fault.topic, fault.partition), {})[fault.broker_id] = state_of(fault)
+    return faults
 
 
 def _partition(info: PartitionInfo) -> PartitionView:
@@ -282,8 +294,11 @@ def _with_processes(view: ClusterView, processes: Mapping[str, str]) -> ClusterV
     return replace(
         view,
         time_ms=round(time.time() * 1000),
-        brokers=tuple(replace(each, process=processes.get(f"broker-{each.broker_id}")) for each in view.brokers),
-        controllers={each: processes.get(f"controller-{each}", state) for each, state in view.controllers.items()},
+        brokers=tuple(replace(broker, process=processes.get(f"broker-{broker.broker_id}")) for broker in view.brokers),
+        controllers={
+            controller_id: processes.get(f"controller-{controller_id}", state)
+            for controller_id, state in view.controllers.items()
+        },
     )
 
 
@@ -294,22 +309,24 @@ def _with_offsets(
     return replace(
         partition,
         high_watermark=high_watermarks.get(name),
-        log_ends={broker_id: each.log_ends[name] for broker_id, each in replicas.items() if name in each.log_ends},
+        log_ends={
+            broker_id: report.log_ends[name] for broker_id, report in replicas.items() if name in report.log_ends
+        },
         stale_leaders=tuple(
             broker_id
-            for broker_id, each in replicas.items()
+            for broker_id, report in replicas.items()
             # One that is in sync may have become the leader since the metadata was read.
-            if name in each.led and broker_id not in (partition.leader, *partition.isr)
+            if name in report.led and broker_id not in (partition.leader, *partition.isr)
         ),
     )
 
 
 def _controllers(cluster: ClusterInfo, processes: Mapping[str, str]) -> dict[int, str | None]:
-    found: dict[int, str | None] = {
+    states: dict[int, str | None] = {
         int(name.removeprefix("controller-")): state
         for name, state in processes.items()
         if name.startswith("controller-")
     }
     for node in () if cluster.quorum is None else cluster.quorum.nodes:
-        found.setdefault(node.controller_id, REACHABLE if node.reachable else UNREACHABLE)
-    return found
+        states.setdefault(node.controller_id, REACHABLE if node.reachable else UNREACHABLE)
+    return states

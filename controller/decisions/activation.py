@@ -53,7 +53,8 @@ def decide_become_controller(
 
 
 def first_producer_id(random_number: int) -> int:
-    """Where a cluster begins to count, so that no batch that is copied from another one has one of its ids (rule 48).
+    """Returns where a cluster begins to count, so that no batch that is copied from another one has one of its ids
+    (rule 48).
 
     Kafka counts from 0. The ids stay below 2**53, up to which JavaScript's numbers are exact.
     """

@@ -153,7 +153,7 @@ def _worker_error(
 
 
 def _shared_partition(image: MetadataImage, broker_id: BrokerId, node_id: BrokerId) -> str | None:
-    """A partition with replicas on both. A broker keeps its replicas when it is unregistered."""
+    """Returns a partition with replicas on both. A broker keeps its replicas when it is unregistered."""
     for topic, partition in image.partitions():
         if broker_id in partition.replicas and node_id in map(image.node_of, partition.replicas):
             return f"{topic.name}-{partition.partition}"
@@ -378,14 +378,14 @@ def decide_set_broker_maintenance(
     if broker is None:
         return refused(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker_id} is not registered")
     meant = [
-        each
-        for each in image.brokers.values()
-        if broker_id in (each.broker_id, each.worker_of) and each.in_maintenance != command.in_maintenance
+        broker
+        for broker in image.brokers.values()
+        if broker_id in (broker.broker_id, broker.worker_of) and broker.in_maintenance != command.in_maintenance
     ]
-    changed = [replace(each, in_maintenance=command.in_maintenance).to_record() for each in meant]
+    changed = [replace(broker, in_maintenance=command.in_maintenance).to_record() for broker in meant]
     if not changed or not command.in_maintenance:
         return ControllerResult(tuple(changed), CommandResponse())
-    live, leaders = LiveBrokers.of(image.replay(changed, image.end_offset)), {each.broker_id for each in meant}
+    live, leaders = LiveBrokers.of(image.replay(changed, image.end_offset)), {broker.broker_id for broker in meant}
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
         return PartitionChange(partition, live, config) if partition.leader in leaders else None

@@ -111,7 +111,7 @@ class KeyCheck:
         self._unknown = 0
 
     def known(self, resource_type: int, key: str) -> Mapping[str, ConfigKey]:
-        """The keys that a resource of this type may have, as far as is needed to check `key`."""
+        """Returns the keys that a resource of this type may have, as far as is needed to check `key`."""
         if resource_type == CONFIG_RESOURCE_TOPIC:
             return TOPIC_CONFIG_KEYS
         if resource_type == CONFIG_RESOURCE_GROUP:
@@ -161,7 +161,7 @@ def _changes(
         if problem is not None:
             return ItemError(ErrorCode.INVALID_CONFIG, problem)
     elif len(stored.keys() | wanted.keys()) > DYNAMIC_KEYS_MAX and any(
-        wanted[each] is not None for each in wanted.keys() - stored.keys()
+        wanted[new_key] is not None for new_key in wanted.keys() - stored.keys()
     ):
         return ItemError(ErrorCode.POLICY_VIOLATION, f"a resource may have at most {DYNAMIC_KEYS_MAX} settings")
     # After a recovery, the record of an unchanged value tells that somebody has confirmed it.

@@ -68,17 +68,17 @@ class LiveBrokers:
             ),
             in_maintenance=frozenset(broker.broker_id for broker in brokers if broker.in_maintenance),
             workers=image.workers,
-            broker_epochs={each.broker_id: each.broker_epoch for each in brokers},
+            broker_epochs={broker.broker_id: broker.broker_epoch for broker in brokers},
             metadata_end_offset=image.end_offset,
             shut_down=frozenset(broker.broker_id for broker in brokers if broker.in_controlled_shutdown),
         )
 
     def has_restarted(self, replica: BrokerId, partition: PartitionImage) -> bool:
-        """True if this broker may have registered since the partition's ISR became too small."""
+        """Returns True if this broker may have registered since the partition's ISR became too small."""
         return self.broker_epochs.get(replica, -1) >= partition.evidence.eligible_since_offset
 
     def must_be_compared(self, replica: BrokerId, partition: PartitionImage) -> bool:
-        """True if this member of the ELR may lead only once its log was compared with the others."""
+        """Returns True if this member of the ELR may lead only once its log was compared with the others."""
         if replica not in self.broker_epochs or len(partition.replicas) == 1:
             return False
         if partition.evidence.is_deposed:
@@ -88,7 +88,7 @@ class LiveBrokers:
         return replica in partition.uncompared_replicas or self.has_restarted(replica, partition)
 
     def can_depose(self, partition: PartitionImage) -> bool:
-        """True if it has a leader, and a comparison of the logs would find the next one."""
+        """Returns True if it has a leader, and a comparison of the logs would find the next one."""
         holders = (*partition.isr, *partition.eligible_leader_replicas)
         return partition.leader in self.active and all(replica in self.broker_epochs for replica in holders)
 
@@ -217,9 +217,11 @@ class PartitionChange:
         uncompared = old.uncompared_replicas if self.uncompared_replicas is None else self.uncompared_replicas
         conflicting = old.conflicting_replicas if self.conflicting_replicas is None else self.conflicting_replicas
         if uncompared or conflicting:
-            outside = [each for each in target.replicas if each not in target.isr and each not in self.wiped]
-            target.uncompared_replicas = tuple(each for each in outside if each in uncompared)
-            target.conflicting_replicas = tuple(each for each in outside if each in conflicting)
+            outside = [
+                replica for replica in target.replicas if replica not in target.isr and replica not in self.wiped
+            ]
+            target.uncompared_replicas = tuple(replica for replica in outside if replica in uncompared)
+            target.conflicting_replicas = tuple(replica for replica in outside if replica in conflicting)
         is_unconfirmed = bool(target.uncompared_replicas) and (
             was.is_unconfirmed
             or self.disproves_completeness
@@ -233,7 +235,7 @@ class PartitionChange:
         is_cleared = self.eligible_leader_replicas is not None and self.comparison is None
         holders = old.isr if is_cleared else (*old.isr, *old.eligible_leader_replicas, *was.last_known_elr)
         others = (*target.isr, *target.eligible_leader_replicas, *target.conflicting_replicas, *self.wiped)
-        last_known_elr = tuple(each for each in target.replicas if each in holders and each not in others)
+        last_known_elr = tuple(replica for replica in target.replicas if replica in holders and replica not in others)
         since = was.eligible_since_offset
         if not target.eligible_leader_replicas and not last_known_elr:
             since = 0
@@ -302,7 +304,7 @@ class PartitionChange:
 
     def _fit_leader(self, target: _Target, active: AbstractSet[BrokerId]) -> BrokerId | None:
         eligible = target.isr or [
-            each for each in target.eligible_leader_replicas if not self._must_be_compared(each, target)
+            replica for replica in target.eligible_leader_replicas if not self._must_be_compared(replica, target)
         ]
         current = self.partition.leader if self.comparison is None else BrokerId(self.comparison.isr[0])
         if current is not None and current in eligible and current in active:
@@ -325,7 +327,7 @@ class PartitionChange:
             target.impose(target.replicas[0])
 
     def likely_best(self, replicas: Sequence[BrokerId]) -> BrokerId:
-        """The one of these replicas that is likely to have the most records, if no log is known.
+        """Returns the one of these replicas that is likely to have the most records, if no log is known.
 
         The last leader has the most; after it, the order of the assignment counts. All replicas will truncate what the
         new leader lacks. So those that began with an empty log come last: they may have copied very little.
@@ -384,7 +386,7 @@ class _Target:
             self.eligible_leader_replicas = ()  # all remaining replicas are in the ISR
 
     def equals(self, partition: PartitionImage) -> bool:
-        """True if the partition already has this state."""
+        """Returns True if the partition already has this state."""
         return (
             self.isr == partition.isr
             and self.leader == partition.leader
@@ -428,11 +430,11 @@ def named_partitions(
 
 
 def unchanged_brokers(command: command_pb2.ElectByLogsCommand, live: LiveBrokers) -> frozenset[BrokerId]:
-    """The brokers that are active, and have not registered again since their logs were compared."""
+    """Returns the brokers that are active, and have not registered again since their logs were compared."""
     return live.active.intersection(
-        each.broker_id
-        for each in command.brokers
-        if live.broker_epochs.get(BrokerId(each.broker_id)) == each.broker_epoch
+        broker.broker_id
+        for broker in command.brokers
+        if live.broker_epochs.get(BrokerId(broker.broker_id)) == broker.broker_epoch
     )
 
 
@@ -447,16 +449,20 @@ def elect_by_logs(
         return None
     uncompared = broker_ids(result.uncompared_replicas)
     if result.unclean:
-        has_come = any(each in change.live.active for each in partition.eligible_leader_replicas if each in uncompared)
+        has_come = any(
+            replica in change.live.active for replica in partition.eligible_leader_replicas if replica in uncompared
+        )
         if has_come:
             return None
         change.imposed_leader = isr[0]
         return change.build()
     change.uncompared_replicas = uncompared
     change.conflicting_replicas = broker_ids(result.conflicting_replicas)
-    change.isr, change.comparison = tuple(each for each in partition.replicas if each in isr), result
+    change.isr, change.comparison = tuple(replica for replica in partition.replicas if replica in isr), result
     # A log that was compared, and differs, may lack committed records.
-    change.eligible_leader_replicas = tuple(each for each in partition.eligible_leader_replicas if each in uncompared)
+    change.eligible_leader_replicas = tuple(
+        replica for replica in partition.eligible_leader_replicas if replica in uncompared
+    )
     if len(isr) > 1:
         change.leader_recovery_state = LeaderRecoveryState.RECOVERED
     return change.build()
@@ -519,7 +525,9 @@ class _Elector:
         self._rules = TopicRules(image)
         self._is_unclean = command.election_type == command_pb2.ELECTION_UNCLEAN
         self._leader = BrokerId(command.leader) if command.HasField("leader") else None
-        self._best_logs = {(each.topic_id, each.partition): each for each in command.best_logs.partitions}
+        self._best_logs = {
+            (election.topic_id, election.partition): election for election in command.best_logs.partitions
+        }
         self._heard = unchanged_brokers(command.best_logs, self._live)
         self.records: list[MetadataRecord] = []
 
@@ -554,7 +562,10 @@ class _Elector:
         return changed or self._elect_unseen(change) or ItemError.of(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)
 
     def _elect_unseen(self, change: PartitionChange) -> PartitionImage | None:
-        """Without a description of the logs, a member of the ELR is the best guess, and loses no records."""
+        """Elects a leader whose log was not compared.
+
+        Without a description of the logs, a member of the ELR is the best guess, and loses no records.
+        """
         partition = change.partition
         active = [replica for replica in partition.replicas if replica in self._live.active]
         leader = next((replica for replica in active if replica in partition.eligible_leader_replicas), None)

@@ -41,7 +41,7 @@ def update_problem(command: UpdateFeaturesCommand, image: MetadataImage, version
             f"a controller does not know metadata.version {level}, or has not been heard from; start all controllers "
             "with the new version of Klamm first"
         )
-    if older := [each.broker_id for each in image.brokers.values() if each.metadata_version < level]:
+    if older := [broker.broker_id for broker in image.brokers.values() if broker.metadata_version < level]:
         return f"broker {min(older)} has an older version of Klamm; start it with the new one first, or unregister it"
     return None
 

@@ -35,7 +35,7 @@ def decide_controller_file(image: MetadataImage, command: command_pb2.Controller
 
 
 def file_records(image: MetadataImage, file_name: str, settings: Mapping[str, str]) -> list[MetadataRecord]:
-    """The records that give one file these settings, and forget those of brokers that were unregistered."""
+    """Returns the records that give one file these settings, and forget those of brokers that were unregistered."""
     stored = {name: entries for (kind, name), entries in image.configs.items() if kind == CONFIG_RESOURCE_FILE}
     present = {CONTROLLER_FILE_NAME, *map(str, image.brokers)}
     wanted = {name: entries for name, entries in stored.items() if name in present} | {file_name: settings}

@@ -107,7 +107,7 @@ class ReplicaPlacer:
     def _replicas(self, replication_factor: int) -> tuple[BrokerId, ...]:
         leader = min(
             self._candidates,
-            key=lambda one: (one.away, one.leaders, one.preferred_elsewhere, one.replicas, one.rank),
+            key=lambda load: (load.away, load.leaders, load.preferred_elsewhere, load.replicas, load.rank),
         )
         chosen, nodes = [leader], {leader.node_id}
         rack_use = {leader.rack: 1}
@@ -115,12 +115,12 @@ class ReplicaPlacer:
             follower = min(
                 (candidate for candidate in self._candidates if candidate.node_id not in nodes),
                 # A live broker is more important than another rack, because one that is away may never return.
-                key=lambda one: (
-                    one.away,
-                    rack_use.get(one.rack, 0),
-                    one.worker_count == leader.worker_count and one.worker_number != leader.worker_number,
-                    one.replicas,
-                    one.rank,
+                key=lambda load: (
+                    load.away,
+                    rack_use.get(load.rack, 0),
+                    load.worker_count == leader.worker_count and load.worker_number != leader.worker_number,
+                    load.replicas,
+                    load.rank,
                 ),
             )
             chosen.append(follower)
@@ -173,7 +173,7 @@ class SeededRandom:
         self._state = seed & _MASK
 
     def next_number(self) -> int:
-        """0 to 2**64 - 1."""
+        """Returns the next number, from 0 to 2**64 - 1."""
         self._state = (self._state + 0x9E3779B97F4A7C15) & _MASK
         mixed = self._state
         mixed = ((mixed ^ (mixed >> 30)) * 0xBF58476D1CE4E5B9) & _MASK

@@ -180,7 +180,10 @@ class _Reassignment:
 def is_target_damaged(
     image: MetadataImage, entry: command_pb2.ReassignablePartition, damaged: Container[tuple[str, int, int]]
 ) -> bool:
-    """True if the request would leave only damaged replicas. `damaged` has topic, partition and broker of those."""
+    """Returns True if the request would leave only damaged replicas.
+
+    `damaged` has topic, partition and broker of those.
+    """
 
     def is_damaged(replica: int) -> bool:
         return (entry.topic, entry.partition, replica) in damaged

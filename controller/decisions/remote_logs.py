@@ -53,7 +53,10 @@ def decide_claim_round(image: MetadataImage, command: ClaimRoundCommand) -> Cont
 
 
 def decide_set_bucket_marker(image: MetadataImage, command: SetBucketMarkerCommand) -> ControllerResult:
-    """Of brokers that propose a marker at the same time, the first one wins. The others find it in the metadata."""
+    """Decides on a new marker for the bucket.
+
+    Of brokers that propose a marker at the same time, the first one wins. The others find it in the metadata.
+    """
     error = broker_epoch_error(image, command.broker_id, command.broker_epoch)
     if error is not None:
         return refused(error.error_code, error.message)
@@ -77,5 +80,5 @@ def untiered_records(image: MetadataImage, topic_name: str) -> list[MetadataReco
 def _is_complete(record: RemoteLogRecord) -> bool:
     if not record.newest:
         return 0 <= record.start_offset == record.end_offset
-    has_blocks = all(each.blocks for each in record.newest)
+    has_blocks = all(segment.blocks for segment in record.newest)
     return has_blocks and 0 <= record.start_offset < record.end_offset == record.newest[-1].blocks[-1].end_offset

@@ -65,11 +65,11 @@ def _change(
         change.conflicting_replicas = conflicting
         change.lost = frozenset((sender,))  # it does not follow, so the high watermark must not wait for it
     else:
-        change.uncompared_replicas = tuple(each for each in partition.uncompared_replicas if each != sender)
+        change.uncompared_replicas = tuple(replica for replica in partition.uncompared_replicas if replica != sender)
     return change
 
 
 def _lacked_epoch(entry: command_pb2.ConflictingReplica) -> int | None:
-    """The leader epoch of the follower's last record, which the leader lacks."""
+    """Returns the leader epoch of the follower's last record, which the leader lacks."""
     epochs = zip(entry.log.epochs, entry.log.epoch_start_offsets, strict=False)
     return max((epoch for epoch, start_offset in epochs if start_offset < entry.log.log_end_offset), default=None)

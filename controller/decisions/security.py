@@ -197,7 +197,7 @@ def _deletion(image: MetadataImage, message: security_pb2.ScramCredential) -> Me
 
 
 def decide_credential(message: security_pb2.ScramCredential) -> MetadataRecord | ItemError:
-    """The record of a new credential, or why it is refused."""
+    """Returns the record of a new credential, or why it is refused."""
     mechanism = _mechanism(message)
     if isinstance(mechanism, ItemError):
         return mechanism
@@ -216,7 +216,7 @@ def decide_credential(message: security_pb2.ScramCredential) -> MetadataRecord |
 
 
 def _mechanism(message: security_pb2.ScramCredential) -> ScramMechanism | ItemError:
-    """The mechanism, if user and mechanism can be."""
+    """Returns the mechanism, or an error if the user or the mechanism is not valid."""
     if not message.user:
         return ItemError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "a user needs a name")
     if len(message.user) > NAME_LENGTH_MAX:

@@ -109,7 +109,10 @@ _DECIDE: Final[dict[str, Callable[[MetadataImage, Command], ControllerResult]]] 
 
 
 def require_known(version: int) -> None:
-    """:raises StateError: this controller does not support this level of metadata.version, so its state would differ"""
+    """Checks that this controller supports a level of metadata.version.
+
+    :raises StateError: this controller does not support this level of metadata.version, so its state would differ
+    """
     if 0 < version < FIRST_METADATA_VERSION:
         raise StateError(PRERELEASE_DATA)
     if version > METADATA_VERSION:
@@ -131,7 +134,7 @@ class ControllerState:
 
     @classmethod
     def empty(cls) -> ControllerState:
-        """The state before the first command."""
+        """Returns the state before the first command."""
         return cls(MetadataImage.empty(), RememberedResponses(), 0)
 
     def snapshot(self) -> bytes:
@@ -166,7 +169,9 @@ class ControllerState:
         except (DecodeError, InvariantError, LookupError, ValueError) as error:
             raise StateError(f"the snapshot is damaged: {error}. {WAY_OUT}") from error
         responses = RememberedResponses.of((response.request_id, response.response) for response in snapshot.responses)
-        tenures = tuple(Tenure(each.start_offset, each.controller_epoch, each.tenure_id) for each in snapshot.tenures)
+        tenures = tuple(
+            Tenure(tenure.start_offset, tenure.controller_epoch, tenure.tenure_id) for tenure in snapshot.tenures
+        )
         return cls(image, responses, snapshot.last_time_ms, snapshot.decision_version, History(tenures))
 
 
@@ -275,7 +280,7 @@ def _replay(image: MetadataImage, records: tuple[MetadataRecord, ...]) -> Metada
 
 
 def _check_isr(image: MetadataImage, partition: PartitionImage) -> None:
-    """Rule 7: members of the ISR are active, except a leader in shutdown that no replica can replace."""
+    """Checks rule 7: members of the ISR are active, except a leader in shutdown that no replica can replace."""
     for member in partition.isr:
         if not image.is_active(member) and not _leaves_alone(image, partition, member):
             raise InvariantError(f"broker {member} is in the ISR and not active: {partition}")

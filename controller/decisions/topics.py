@@ -258,7 +258,7 @@ def decide_delete_topics(image: MetadataImage, command: command_pb2.DeleteTopics
             )
             continue
         deleted[topic.topic_id] = None
-        first_leader_epoch = max([first_leader_epoch, *(each.leader_epoch + 1 for each in topic.partitions)])
+        first_leader_epoch = max([first_leader_epoch, *(partition.leader_epoch + 1 for partition in topic.partitions)])
         outcomes.append(command_pb2.TopicOutcome(name=topic.name, topic_id=topic.topic_id.bytes))
     records = [remove_topic_record(topic_id) for topic_id in deleted]
     if first_leader_epoch > image.first_leader_epoch:
@@ -271,8 +271,8 @@ def _referenced(image: MetadataImage, reference: command_pb2.TopicReference) -> 
     if bool(reference.name) == bool(reference.topic_id):
         return ItemError(ErrorCode.INVALID_REQUEST, "name a topic by its name or by its id, and by one of them only")
     if reference.name:
-        found = image.topics.get(reference.name)
-        return found or ItemError.of(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        topic = image.topics.get(reference.name)
+        return topic or ItemError.of(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     if len(reference.topic_id) != _ID_LENGTH:
         return ItemError(ErrorCode.INVALID_REQUEST, f"a topic id has {_ID_LENGTH} bytes")
     return image.topic_by_id(TopicId(bytes=reference.topic_id)) or ItemError.of(ErrorCode.UNKNOWN_TOPIC_ID)

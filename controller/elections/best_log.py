@@ -36,7 +36,7 @@ class _Side(NamedTuple):
 
 
 def relevant_parts(partition: PartitionImage, logs: Logs) -> Logs:
-    """The logs without the records that are known not to be committed, or that an unclean election discarded."""
+    """Returns the logs without the records that are known not to be committed, or that an unclean election discarded."""
     uncommitted = partition.evidence.uncommitted_leader_epoch
     if uncommitted != NO_LEADER_EPOCH:
         logs = {replica: log.before_epoch(uncommitted) for replica, log in logs.items()}
@@ -54,12 +54,12 @@ def relevant_parts(partition: PartitionImage, logs: Logs) -> Logs:
 
 
 def is_overruled(partition: PartitionImage, replica: BrokerId, log: DescribedLog) -> bool:
-    """True if this log may be from before the last unclean election, so that its high watermark proves nothing."""
+    """Returns True if this log may be from before the last unclean election, so that its high watermark proves nothing."""
     return log.newest_epoch < partition.unclean_leader_epoch and not partition.is_holder(replica)
 
 
 def best_log(partition: PartitionImage, logs: Logs) -> DescribedLog | None:
-    """The best of these logs, which are the `relevant_parts`; None if that cannot be determined."""
+    """Returns the best of these logs, which are the `relevant_parts`; None if that cannot be determined."""
     # Of equal logs, the one that has deleted the least shows best where it differs from others.
     by_start = sorted(logs.values(), key=lambda log: -log.log_start_offset)
     distinct = list({log.tip: log for log in by_start}.values())
@@ -73,7 +73,7 @@ def best_log(partition: PartitionImage, logs: Logs) -> DescribedLog | None:
 
 
 def _prevails(partition: PartitionImage, logs: Logs, log: DescribedLog, other: DescribedLog) -> bool:
-    """True if the records of `other` past the point of divergence are not committed."""
+    """Returns True if the records of `other` past the point of divergence are not committed."""
     offset = log.agrees_until(other)
     ours, theirs = _side(partition, logs, log, other), _side(partition, logs, other, log)
     if theirs.is_committed:
@@ -96,17 +96,17 @@ def _prevails(partition: PartitionImage, logs: Logs, log: DescribedLog, other: D
 def _side(partition: PartitionImage, logs: Logs, log: DescribedLog, rival: DescribedLog) -> _Side:
     offset = log.agrees_until(rival)
 
-    def is_witness(each: DescribedLog) -> bool:
+    def is_witness(witness: DescribedLog) -> bool:
         # A log that has compacted or deleted the records in dispute seems to agree with both. Its end tells its side.
-        agreed = each.agrees_until(log)
-        is_nearer = each.tip != rival.tip and agreed > offset and agreed >= each.agrees_until(rival)
-        return is_nearer and (log.contains(each) or not rival.contains(each))
+        agreed = witness.agrees_until(log)
+        is_nearer = witness.tip != rival.tip and agreed > offset and agreed >= witness.agrees_until(rival)
+        return is_nearer and (log.contains(witness) or not rival.contains(witness))
 
-    witnesses = {replica: each for replica, each in logs.items() if each.tip == log.tip or is_witness(each)}
+    witnesses = {replica: witness for replica, witness in logs.items() if witness.tip == log.tip or is_witness(witness)}
     return _Side(
-        is_committed=any(each.high_watermark > offset for each in witnesses.values()),
+        is_committed=any(witness.high_watermark > offset for witness in witnesses.values()),
         holders=sum(map(partition.is_holder, witnesses)),
         has_eligible=any(replica in witnesses for replica in partition.eligible_leader_replicas),
         last_epoch=log.last_epoch,
-        newest_epoch=max(each.newest_epoch for each in witnesses.values()),
+        newest_epoch=max(witness.newest_epoch for witness in witnesses.values()),
     )

@@ -52,19 +52,19 @@ class DescribedLog(NamedTuple):
         return self.last_epoch, self.log_end_offset
 
     def start_of(self, epoch: int) -> int:
-        """Where the records of this epoch and of later ones begin."""
+        """Returns where the records of this epoch and of later ones begin."""
         index = bisect_left(self.epochs, epoch)
         return self.starts[index] if index < len(self.starts) else self.log_end_offset
 
     def before_epoch(self, epoch: int) -> DescribedLog:
-        """This log as it was before a leader epoch began."""
+        """Returns this log as it was before a leader epoch began."""
         if self.newest_epoch < epoch:
             return self
         log = self.truncated(self.start_of(epoch))
         return log._replace(newest_epoch=min(log.last_epoch, epoch - 1))
 
     def truncated(self, end_offset: int) -> DescribedLog:
-        """This log without the records from an offset on."""
+        """Returns this log without the records from an offset on."""
         if end_offset >= self.log_end_offset:
             return self
         count = bisect_left(self.starts, end_offset)
@@ -76,14 +76,14 @@ class DescribedLog(NamedTuple):
         )
 
     def contains(self, other: DescribedLog) -> bool:
-        """True if this log has every record of the other one, or has deleted it as an old one."""
+        """Returns True if this log has every record of the other one, or has deleted it as an old one."""
         if self.agrees_until(other) < other.log_end_offset:
             return False
         # The records that a log has deleted cannot be compared. Then only a newer one can have had them.
         return other.last_epoch <= self.last_epoch
 
     def agrees_until(self, other: DescribedLog) -> int:
-        """The offset below which the two logs are the same, as far as either has not deleted its records."""
+        """Returns the offset below which the two logs are the same, as far as either has not deleted its records."""
         nearer_end = min(self.log_end_offset, other.log_end_offset)
         shared = next((epoch for epoch in reversed(self.epochs) if epoch in other.epochs), None)
         if shared is not None:

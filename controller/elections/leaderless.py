@@ -100,7 +100,7 @@ class Leaderless:
         return Wait(Reason.NONE_COMPLETE, awaited, self.timeout_ms)
 
     def choose(self) -> Choice | Wait:
-        """Like `decide`, as if all time limits had passed."""
+        """Decides like `decide`, as if all time limits had passed."""
         partition = self.partition
         logs = relevant_parts(partition, self._candidates())
         best = self._best(logs) if logs else None
@@ -110,10 +110,13 @@ class Leaderless:
             if log.high_watermark > best.agrees_until(log) and replica not in partition.conflicting_replicas:
                 return self._unclean_or(Wait(Reason.BETTER_LOG_AWAY, (replica,)))
         agreed = {
-            each: log.log_end_offset if log.tip == best.tip else best.agrees_until(log) for each, log in logs.items()
+            replica: log.log_end_offset if log.tip == best.tip else best.agrees_until(log)
+            for replica, log in logs.items()
         }
-        committed = max(max(min(log.high_watermark, agreed[each]), log.missing_up_to) for each, log in logs.items())
-        complete = [each for each in partition.eligible_leader_replicas if agreed.get(each, -1) >= committed]
+        committed = max(
+            max(min(log.high_watermark, agreed[replica]), log.missing_up_to) for replica, log in logs.items()
+        )
+        complete = [replica for replica in partition.eligible_leader_replicas if agreed.get(replica, -1) >= committed]
         last = partition.last_known_leader
         if last in complete and best.last_epoch == partition.last_led_epoch and agreed[last] < best.log_end_offset:
             complete.remove(last)
@@ -127,20 +130,20 @@ class Leaderless:
             return Choice(isr, has_complete_replica=bool(complete))
         return Choice(
             isr,
-            uncompared=tuple(each for each in partition.replicas if each not in self.logs),
+            uncompared=tuple(replica for replica in partition.replicas if replica not in self.logs),
             conflicting=self._conflicting(isr),
             has_complete_replica=bool(complete),
             short=tuple(
-                each
-                for each in logs
-                if partition.is_holder(each) and each not in complete and agreed[each] < best.log_end_offset
+                replica
+                for replica in logs
+                if partition.is_holder(replica) and replica not in complete and agreed[replica] < best.log_end_offset
             ),
         )
 
     # --- waiting ---------------------------------------------------------------------------------------------
 
     def _awaited(self, *, even_leaving: bool = False) -> tuple[BrokerId, ...]:
-        """The replicas that may still have something to say."""
+        """Returns the replicas that may still have something to say."""
         partition = self.partition
         return tuple(
             replica
@@ -156,30 +159,32 @@ class Leaderless:
             return GRACES_WHILE_STARTING * self.grace_ms
         # The others are expected only after a restart. If one that may lead has kept running, they have just died.
         partition = self.partition
-        running = (each for each in self.logs if not self.live.has_restarted(each, partition))
-        if partition.evidence.is_deposed or any(self.may_be_unclean or partition.is_holder(each) for each in running):
+        running = (replica for replica in self.logs if not self.live.has_restarted(replica, partition))
+        if partition.evidence.is_deposed or any(
+            self.may_be_unclean or partition.is_holder(replica) for replica in running
+        ):
             return 0
         return self.grace_ms
 
     def _may_all_have_lost_power(self) -> bool:
-        """True if a replica that was in sync is back from a power failure, and the ELR is silent."""
+        """Returns True if a replica that was in sync is back from a power failure, and the ELR is silent."""
         partition, live = self.partition, self.live
         if not live.active.union(live.shut_down, self.away).isdisjoint(partition.eligible_leader_replicas):
             return False
-        return any(partition.is_holder(each) or each in self.lost_power for each in self._candidates())
+        return any(partition.is_holder(replica) or replica in self.lost_power for replica in self._candidates())
 
     def _wait_for_holders(self) -> Wait:
         partition = self.partition
-        missing = tuple(each for each in partition.eligible_leader_replicas if each not in self.logs)
+        missing = tuple(replica for replica in partition.eligible_leader_replicas if replica not in self.logs)
         if not missing and not any(map(partition.is_holder, self.logs)):
             missing = partition.evidence.last_known_elr
         return Wait(Reason.BETTER_LOG_AWAY, missing) if missing else Wait(Reason.NO_RECORDS, self._awaited())
 
     def _unclean_or(self, wait: Wait) -> Choice | Wait:
-        """If a loss is allowed, elects the log with the most committed records."""
+        """Elects the log with the most committed records if a loss is allowed, or else returns `wait`."""
         partition = self.partition
         is_coming = any(
-            each in self.live.active and each not in self.logs for each in partition.eligible_leader_replicas
+            replica in self.live.active and replica not in self.logs for replica in partition.eligible_leader_replicas
         )
         if not self.may_be_unclean or not self.logs or is_coming:
             return wait
@@ -194,29 +199,33 @@ class Leaderless:
 
     def _candidates(self) -> Logs:
         partition = self.partition
-        presumed = [each for each, log in self.logs.items() if log.is_presumed]
+        presumed = [replica for replica, log in self.logs.items() if log.is_presumed]
         if not (partition.empty_replicas or partition.conflicting_replicas or self.successors or presumed):
             return self.logs
         ignored = {
-            each for each in partition.empty_replicas if each in self.logs and not self.logs[each].log_end_offset
+            replica
+            for replica in partition.empty_replicas
+            if replica in self.logs and not self.logs[replica].log_end_offset
         }
         if not partition.evidence.is_deposed:  # that conflict was decided, and stands
             ignored.update(partition.conflicting_replicas)
-        ignored.update(each for each, log in self.logs.items() if self._gives_way(each, log))
+        ignored.update(replica for replica, log in self.logs.items() if self._gives_way(replica, log))
         if presumed:
             known = self.logs.keys() - ignored - self.failed - set(presumed)
-            ignored.update(each for each in presumed if any(self._stands_in(other, each) for other in known))
+            ignored.update(replica for replica in presumed if any(self._stands_in(other, replica) for other in known))
         return {replica: log for replica, log in self.logs.items() if replica not in ignored}
 
     def _stands_in(self, replica: BrokerId, presumed: BrokerId) -> bool:
-        """True if nothing committed is lost by electing this replica, and not a log that may be another partition's."""
+        """Returns True if nothing committed is lost by electing this replica, and not a log that may be another
+        partition's.
+        """
         partition, log = self.partition, self.logs[replica]
-        committed = max(max(each.high_watermark, each.missing_up_to) for each in self.logs.values())
+        committed = max(max(log.high_watermark, log.missing_up_to) for log in self.logs.values())
         is_complete = replica in partition.eligible_leader_replicas and log.log_end_offset >= committed
         return (is_complete and not partition.evidence.is_unconfirmed) or log.contains(self.logs[presumed])
 
     def _gives_way(self, replica: BrokerId, log: DescribedLog) -> bool:
-        """True if the leader was deposed in favour of a replica that has all the committed records of this log.
+        """Returns True if the leader was deposed in favour of a replica that has all the committed records of this log.
 
         Either the followers cannot reach this replica, or the other one keeps older records that it has refused to
         delete.
@@ -241,17 +250,20 @@ class Leaderless:
         return best
 
     def _in_sync(self, best: Sequence[BrokerId]) -> tuple[BrokerId, ...]:
-        """The new ISR, with the leader first. The logs in `best` differ only in records that are not committed."""
+        """Returns the new ISR, with the leader first.
+
+        The logs in `best` differ only in records that are not committed.
+        """
         partition, logs = self.partition, self.logs
         usable = [replica for replica in best if replica not in self.failed] or best
         tips = {logs[replica].tip for replica in usable}
         if len(tips) > 1:
-            kept = [each for each in usable if not is_overruled(partition, each, logs[each])] or usable
+            kept = [replica for replica in usable if not is_overruled(partition, replica, logs[replica])] or usable
             tip = max(logs[replica].tip for replica in kept)
             usable = [replica for replica in usable if logs[replica].tip == tip]
         # A replica that missed a deletion of records must not bring them back.
-        start = min((logs[each].log_start_offset for each in usable if partition.is_holder(each)), default=0)
-        start = max(start, *(logs[each].deleted_below for each in usable))  # a holder may be an old copy
+        start = min((logs[replica].log_start_offset for replica in usable if partition.is_holder(replica)), default=0)
+        start = max(start, *(logs[replica].deleted_below for replica in usable))  # a holder may be an old copy
         isr = sorted(
             usable,
             key=lambda replica: (
@@ -263,7 +275,9 @@ class Leaderless:
         return tuple(isr[:1] if isr[0] in self.failed else isr)
 
     def _conflicting(self, isr: Sequence[BrokerId]) -> tuple[BrokerId, ...]:
-        """The replicas that must not follow the new leader, because they would lose what is or may be committed."""
+        """Returns the replicas that must not follow the new leader, because they would lose what is or may be
+        committed.
+        """
         partition, elected = self.partition, self.logs[isr[0]]
         is_reconsidered = partition.evidence.is_deposed and isr[0] != partition.last_known_leader
         relevant: Mapping[BrokerId, DescribedLog] = relevant_parts(partition, self.logs)

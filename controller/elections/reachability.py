@@ -31,25 +31,25 @@ class Reachability:
 
     def cut_off_from(self, broker_id: int, among: Iterable[BrokerId]) -> list[BrokerId]:
         """Returns the brokers that cannot reach this one."""
-        return [each for each in among if each in self._probes and broker_id in self._probes[each][1]]
+        return [prober for prober in among if prober in self._probes and broker_id in self._probes[prober][1]]
 
     def successors(
         self, partition: PartitionImage, leader: BrokerId, live: LiveBrokers, min_insync_replicas: int
     ) -> list[BrokerId]:
-        """The replicas that should lead in place of `leader`; empty if it should stay.
+        """Returns the replicas that should lead in place of `leader`; empty if it should stay.
 
         They have every committed record, and more replicas reach them than reach the leader, enough to commit. So the
         leadership never goes back and forth while the network stays as it is.
         """
-        followers = [each for each in partition.replicas if each != leader and each in live.active]
+        followers = [replica for replica in partition.replicas if replica != leader and replica in live.active]
         cut_off = self.cut_off_from(leader, followers)
-        with_leader = live.node_count([leader, *(each for each in followers if each not in cut_off)])
+        with_leader = live.node_count([leader, *(replica for replica in followers if replica not in cut_off)])
         if with_leader >= max(min_insync_replicas, 2):
             return []
         return [
             replica
             for replica in cut_off
             if (replica in partition.isr or replica in partition.eligible_leader_replicas)
-            and live.node_count([replica, *(each for each in cut_off if replica in self._probes[each][0])])
+            and live.node_count([replica, *(prober for prober in cut_off if replica in self._probes[prober][0])])
             >= max(min_insync_replicas, 2)
         ]

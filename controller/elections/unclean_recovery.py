@@ -96,7 +96,7 @@ class UncleanRecovery:
         return self._reachability.unreachable
 
     def resigned(self) -> None:
-        """Another controller is, or will be, active."""
+        """Forgets all elections, because another controller is or will be active."""
         kinds = (ProblemKind.ELECTION_WAITS, ProblemKind.LEADER_UNREACHABLE, ProblemKind.RECORDS_IN_DOUBT)
         self._problems.clear_where(lambda problem: problem.kind in kinds)
         self._begin()
@@ -115,7 +115,7 @@ class UncleanRecovery:
                     self._take_topic(topic)
         if image.brokers is not old.brokers:
             self._live = LiveBrokers.of(image)
-            self._last_heard = {each: self._last_heard.get(each, image) for each in image.brokers}
+            self._last_heard = {broker_id: self._last_heard.get(broker_id, image) for broker_id in image.brokers}
             for broker_id in old.brokers:
                 if broker_id not in self._live.active:
                     self._reachability.reported(broker_id, (), ())
@@ -173,7 +173,7 @@ class UncleanRecovery:
         return None
 
     def command_ended(self, now_ms: int) -> None:
-        """The last command was applied or refused, or its outcome is unknown."""
+        """Notes that the last command was applied or refused, or its outcome is unknown."""
         for vacancy in self._proposed or ():
             vacancy.due_ms = min(vacancy.due_ms, now_ms + RETRY_MS)
         self._due_ms = min(self._due_ms, now_ms + RETRY_MS)
@@ -181,7 +181,7 @@ class UncleanRecovery:
 
     def best_logs(self, asked: ElectLeadersCommand) -> ElectByLogsCommand:
         """Returns the best of the logs that are known now, for an unclean election that an operator has requested."""
-        named = {(each.topic, each.partition) for each in asked.partitions[:ENTRIES_PER_COMMAND_MAX]}
+        named = {(partition.topic, partition.partition) for partition in asked.partitions[:ENTRIES_PER_COMMAND_MAX]}
         elections, rules = self._new_elections(), TopicRules(self._image)
         for vacancy in self._vacancies.values():
             is_meant = asked.all_partitions or (vacancy.topic, vacancy.partition.partition) in named
@@ -272,22 +272,27 @@ class UncleanRecovery:
         vacancy.wait, vacancy.is_shown = None, False
 
     def _absent(self, vacancy: _Vacancy) -> set[BrokerId]:
-        """The replicas that count as if their brokers were down (rule 46)."""
-        return {each for each, epoch in vacancy.absent.items() if self._live.broker_epochs.get(each) == epoch}
+        """Returns the replicas that count as if their brokers were down (rule 46)."""
+        return {replica for replica, epoch in vacancy.absent.items() if self._live.broker_epochs.get(replica) == epoch}
 
     def _lost_power(self, vacancy: _Vacancy) -> set[BrokerId]:
-        """The replicas that were in sync when the brokers of the ELR were last heard from, and have lost power since.
+        """Returns the replicas that were in sync when the brokers of the ELR were last heard from, and have lost power
+        since.
 
         The metadata cannot tell this: while the ISR is large enough, it forgets those that leave it.
         """
         partition = vacancy.partition
-        found = {each for each, answer in vacancy.answers.items() if answer.is_unclean_start}
+        unclean = {replica for replica, answer in vacancy.answers.items() if answer.is_unclean_start}
         for eligible in partition.eligible_leader_replicas:
             then = self._last_heard.get(eligible, self._image)
             state = then.partition(partition.topic_id, partition.partition)
             isr = () if state is None else state.isr
-            found = {each for each in found if each in isr and vacancy.answers[each].broker_epoch >= then.end_offset}
-        return found if partition.eligible_leader_replicas else set()
+            unclean = {
+                replica
+                for replica in unclean
+                if replica in isr and vacancy.answers[replica].broker_epoch >= then.end_offset
+            }
+        return unclean if partition.eligible_leader_replicas else set()
 
     def _leaderless(self, vacancy: _Vacancy, rules: TopicRules) -> Leaderless:
         partition, live, config = vacancy.partition, self._live, rules.of(vacancy.topic)
@@ -333,7 +338,7 @@ class UncleanRecovery:
 
     def _add(self, elections: ElectByLogsCommand, vacancy: _Vacancy, choice: Choice, leaderless: Leaderless) -> None:
         partition = vacancy.partition
-        inactive = (each for each in partition.replicas if each not in self._live.active)
+        inactive = (replica for replica in partition.replicas if replica not in self._live.active)
         elections.partitions.add(
             topic_id=partition.topic_id.bytes,
             partition=partition.partition,

@@ -43,7 +43,9 @@ def what_was_chosen(choice: Choice, logs: Logs) -> str | None:
         return None
     leader = choice.isr[0]
     sentences = [f"Broker {leader} leads, because it has the best log, up to offset {logs[leader].log_end_offset}."]
-    sentences += [f"That of broker {each} ended at offset {logs[each].log_end_offset}." for each in choice.short]
+    sentences += [
+        f"That of broker {replica} ended at offset {logs[replica].log_end_offset}." for replica in choice.short
+    ]
     if choice.uncompared:
         sentences.append(f"There was no answer from {brokers_in_words(choice.uncompared)}.")
     if choice.is_unclean:

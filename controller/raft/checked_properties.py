@@ -10,7 +10,7 @@ from .contract import DataFolderError
 
 
 def encode_properties(properties: Mapping[str, str]) -> bytes:
-    """The file's bytes."""
+    """Returns the file's bytes."""
     body = "".join(f"{key}={value}\n" for key, value in properties.items()).encode()
     return body + f"crc32={zlib.crc32(body):08x}\n".encode()
 

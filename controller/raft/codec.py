@@ -72,7 +72,10 @@ def encode_response(
 
 
 def decode_append(message: AppendEntries) -> Append:
-    """:raises MalformedRaftMessageError: indexes or terms do not follow one another, or an entry is of no known kind"""
+    """Decodes and checks an AppendEntries message.
+
+    :raises MalformedRaftMessageError: indexes or terms do not follow one another, or an entry is of no known kind
+    """
     if message.transmission or min(message.term, message.commit_index, message.previous_index) < 0:
         raise MalformedRaftMessageError("AppendEntries in parts, or with negative numbers")
     entries: list[Entry] = []
@@ -107,7 +110,10 @@ def _check_voters(entry: RaftEntry) -> None:
 
 
 def decode_part(message: InstallSnapshot) -> SnapshotPart:
-    """:raises MalformedRaftMessageError: the part does not fit into the snapshot it names"""
+    """Decodes and checks a part of a snapshot.
+
+    :raises MalformedRaftMessageError: the part does not fit into the snapshot it names
+    """
     part = SnapshotPart(message.last_index, message.last_term, message.offset, message.total_bytes, message.data)
     if part.last_index < 1 or part.offset < 0 or part.offset + len(part.data) > part.total_bytes:
         raise MalformedRaftMessageError(f"snapshot part of {len(part.data)} bytes at {part.offset}")

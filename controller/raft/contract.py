@@ -103,11 +103,14 @@ class StateMachine(Protocol):
         exception stops the node: StateError if the command is from a newer version, any other is a bug."""
 
     def snapshot(self) -> bytes:
-        """The whole state."""
+        """Returns the whole state."""
 
     def wants_snapshot(self) -> bool:
-        """True if the commands since the last snapshot would take much longer to apply again than a snapshot to load.
-        The caller then takes one."""
+        """Returns True if the commands since the last snapshot would take much longer to apply again than a snapshot to
+        load.
+
+        The caller then takes one.
+        """
 
     def reset(self) -> None:
         """Goes back to the state before the first command. The commands are applied again."""
@@ -142,7 +145,7 @@ class RaftTransport(Protocol):
         """Queues a message; never waits."""
 
     def is_connected(self, node_id: NodeId) -> bool:
-        """True if the peer can be reached, as far as known."""
+        """Returns True if the peer can be reached, as far as known."""
 
 
 @dataclass(frozen=True, slots=True)

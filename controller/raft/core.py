@@ -165,7 +165,7 @@ class RaftCore:
         return self._folder.journal.synced_index == self._folder.journal.last_index
 
     def lag_of(self, node_id: NodeId) -> int | None:
-        """The number of entries that a node lacks; None unless this node leads."""
+        """Returns the number of entries that a node lacks; None unless this node leads."""
         if self.role is not RaftRole.LEADER:
             return None
         if node_id == self._node_id:
@@ -174,7 +174,7 @@ class RaftCore:
         return next((self.last_index - index for node, index in match_index.items() if node.id == node_id), None)
 
     def times_of(self, node_id: NodeId, *, is_observer: bool) -> FollowerTimes | None:
-        """None unless this node leads, and has heard the other one in this term."""
+        """Returns a follower's times, or None unless this node leads and has heard the follower in this term."""
         known: dict[tuple[NodeId, bool], FollowerTimes] = self._library.follower_times
         return known.get((node_id, is_observer)) if self.role is RaftRole.LEADER else None
 
@@ -258,7 +258,7 @@ class RaftCore:
         return None if self._transfer is None else self._transfer.transferee
 
     def hand_over(self, avoid: Collection[NodeId]) -> NodeId | None:
-        """See `RaftNode.hand_over`. `tick` carries the transfer out."""
+        """Hands the leadership over as `RaftNode.hand_over` describes. `tick` carries the transfer out."""
         if self.role is RaftRole.LEADER and self._transfer is None:
             voters = [voter for voter in self._library.voter_progress() if voter.node_id not in avoid]
             transferee = choose_transferee(voters, self.commit_index)
@@ -330,7 +330,7 @@ class RaftCore:
         self._library.adopt_voters()
 
     def _next_voters(self, pending: _PendingChange) -> VoterSet | None:
-        """The voters after a change; None if it must wait.
+        """Returns the voters after a change; None if it must wait.
 
         :raises VoterChangeError: there is nothing to wait for
         """
@@ -342,10 +342,10 @@ class RaftCore:
                 self.hand_over(())
                 return None  # the end of the leadership completes the change; an aborted transfer is tried again
         else:
-            found = self._caught_up(pending)
-            if found is None:
+            new_voter = self._caught_up(pending)
+            if new_voter is None:
                 return None
-            change = replace(change, voter=found)
+            change = replace(change, voter=new_voter)
         if others := library.learners - {node_id}:
             raise VoterChangeError(
                 ErrorCode.POLICY_VIOLATION, f"controller {min(others)} is being readmitted; wait until it votes again"
@@ -362,7 +362,7 @@ class RaftCore:
         return voters
 
     def _caught_up(self, pending: _PendingChange) -> Voter | None:
-        """The new voter; None until it has copied the log. The last round must be shorter than an election."""
+        """Returns the new voter; None until it has copied the log. The last round must be shorter than an election."""
         wanted, now_ms = pending.change.voter, self._clock.monotonic_ms()
         observer = self.observers.get(wanted.node_id)
         if observer is None or (
@@ -401,8 +401,11 @@ class RaftCore:
         return self.tick() + self.sync()
 
     def tick(self) -> list[tuple[NodeId, RaftMessage]]:
-        """The first half of a step. The messages it returns may be sent before `sync`, so that the disks of the leader
-        and its followers work at the same time (Raft thesis, 10.2.1)."""
+        """Does the first half of a step.
+
+        The messages it returns may be sent before `sync`, so that the disks of the leader and its followers work at the
+        same time (Raft thesis, 10.2.1).
+        """
         library = self._library
         library.doTick(0.0)
         if self._change is not None and self._transfer is None:
@@ -424,7 +427,7 @@ class RaftCore:
         return [item for item in outbox if not item[1].HasField("next_node_index")]
 
     def sync(self) -> list[tuple[NodeId, RaftMessage]]:
-        """The second half: syncs the journal, and returns the messages that had to wait for that."""
+        """Does the second half of a step: syncs the journal, and returns the messages that had to wait for that."""
         self._library.sync()
         now = self._clock.monotonic_ms()
         if now - self._marked_at_ms >= _MARK_INTERVAL_MS:
@@ -435,7 +438,7 @@ class RaftCore:
         return outbox
 
     def next_step_s(self) -> float:
-        """The time, in seconds of the clock, at which `step` must be called even without any input."""
+        """Returns the time, in seconds of the clock, at which `step` must be called even without any input."""
         tick_s = float(self._library.next_tick_s())
         return tick_s if self._transfer is None else min(tick_s, self._transfer.deadline_ms / 1000)
 
@@ -461,7 +464,7 @@ class RaftCore:
     # Called by the library.
 
     def apply_entry(self, entry: Entry) -> None:
-        """Called once for every committed entry, in order."""
+        """Applies an entry. It is called once for every committed entry, in order."""
         data, index, term = entry
         result = b""
         if data.startswith(REGULAR):
@@ -475,12 +478,12 @@ class RaftCore:
             completion(result)
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Called at the start, and when the leader has sent a snapshot."""
+        """Restores the state from a snapshot, at the start and when the leader has sent one."""
         self._state_machine.restore(snapshot.state)
         self._entries_since_snapshot = self._bytes_since_snapshot = 0
 
     def leadership_lost(self) -> None:
-        """Called when this node no longer leads, for whatever reason."""
+        """Fails the pending requests when this node no longer leads, for whatever reason."""
         if self._announced_term is not None:
             self._announced_term = None
             if self._reported_role is RaftRole.LEADER:

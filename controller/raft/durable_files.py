@@ -42,10 +42,10 @@ class DurableFiles(Protocol):
     """Files of one data folder."""
 
     def read(self, path: Path) -> bytes | None:
-        """The whole file; None if there is none."""
+        """Returns the whole file; None if there is none."""
 
     def replace(self, path: Path, data: bytes) -> None:
-        """Durable and atomic: a new file, fsync, rename over the old one, fsync of the folder."""
+        """Replaces a file durably and atomically: writes a new one, syncs it, renames it, and syncs the folder."""
 
     def open(self, path: Path) -> JournalFile:
         """Opens a file that is there."""
@@ -71,7 +71,7 @@ class Lock(Protocol):
 
 
 def read_or_refuse(file_system: DurableFiles, path: Path) -> bytes | None:
-    """The whole file; None if there is none.
+    """Returns the whole file; None if there is none.
 
     :raises DataFolderError: it has a bad sector
     """
@@ -135,7 +135,7 @@ class SpareSpace:
 
 
 def _with_spare(spare: SpareSpace | None, write: Callable[[], None]) -> None:
-    """Writes; if the disk is full, does so again while there is spare space to release."""
+    """Calls `write`, and repeats it on a full disk while there is spare space to release."""
     while True:
         try:
             return write()

@@ -30,7 +30,7 @@ class LogView(Protocol):
         """The index of the last entry."""
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry; None if it is not kept."""
+        """Returns the term of an entry; None if it is not kept."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ def filter_append(append: Append, log: LogView, commit_index: int) -> Deliver | 
 
 
 def covers_snapshot(last_index: int, last_term: int, log: LogView, commit_index: int) -> bool:
-    """True if the log already has everything in a snapshot up to this entry."""
+    """Returns True if the log already has everything in a snapshot up to this entry."""
     return last_index <= commit_index or log.term_at(last_index) == last_term
 
 

@@ -17,7 +17,7 @@ class FollowerTimes(NamedTuple):
 
 
 def after_response(before: FollowerTimes | None, match_index: int, leader_index: int, now: float) -> FollowerTimes:
-    """The times after a response that shows that the follower has the entries up to `match_index`.
+    """Returns the times after a response that shows that the follower has the entries up to `match_index`.
 
     While entries keep coming, a follower may never have the newest one. It was caught up at its previous response if
     it now has what the leader had then.

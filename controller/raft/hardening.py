@@ -100,14 +100,17 @@ class HardenedRaft(RaftMessages):
             self._shorten_election_deadline(self._config.election_timeout_ms_min)
 
     def connection_lost(self, node_id: NodeId) -> None:
-        """The peer's process has ended. If it was the leader, there is no need to wait for the election timeout."""
+        """Notes that the peer's process has ended.
+
+        If it was the leader, there is no need to wait for the election timeout.
+        """
         leader = self.leader_node
         if leader is not None and leader.id == node_id and self.raft_state == FOLLOWER:
             self._leader_heard_at = float("-inf")
             self._campaign_within(self._turn_after(node_id) * self._config.lost_leader_timeout_ms_max)
 
     def _turn_after(self, leader_id: NodeId) -> float:
-        """When this voter campaigns, as a fraction of the time that all of them have.
+        """Returns when this voter campaigns, as a fraction of the time that all of them have.
 
         They all notice the leader's end at the same moment. So they can take turns, in the order of their ids after the
         leader's: the first need not wait long, and no vote is split. It does leave the others a moment to notice.
@@ -117,7 +120,7 @@ class HardenedRaft(RaftMessages):
         return (order.index(self._self_id) + self._random.uniform(0.1, 0.2)) / len(order)
 
     def connection_made(self) -> None:
-        """A peer can be reached. If there is no leader, there is no need to wait for the whole timeout."""
+        """Notes that a peer can be reached. If there is no leader, there is no need to wait for the whole timeout."""
         if self.leader_node is not None or self.raft_state != FOLLOWER:
             return
         turn_ms = self._config.first_election_turn_ms
@@ -128,8 +131,9 @@ class HardenedRaft(RaftMessages):
             self._shorten_election_deadline(self._config.lost_leader_timeout_ms_max)
 
     def send_what_is_new(self) -> None:
-        """As leader, sends new entries at once, and a new commit index a moment later: the next entry may carry it, and
-        a message costs more than its content.
+        """Sends new entries at once if this node leads, and a new commit index a moment later.
+
+        The next entry may carry the index, and a message costs more than its content.
         """
         if self.raft_state != LEADER:
             return
@@ -160,23 +164,26 @@ class HardenedRaft(RaftMessages):
         self._excused = set(heard_at)
 
     def voter_progress(self) -> list[VoterProgress]:
-        """As leader: the other voters that are live, in the order of their ids. Learners are not among them."""
+        """Returns the leader's view of the other live voters, in the order of their ids.
+
+        Learners are not among them.
+        """
         return [
             VoterProgress(node_id, self.match_index_of(node_id), self._response_times[self._nodes[node_id]])
             for node_id in sorted(self.live_voters() - {self._self_id})
         ]
 
     def match_index_of(self, node_id: NodeId) -> int:
-        """As leader: the last entry that another voter is known to have."""
+        """Returns the last entry that the leader knows another voter to have."""
         return self.match_indexes[self._nodes[node_id]]
 
     def send_timeout_now(self, node_id: NodeId) -> None:
-        """As leader, asks another voter to campaign at once."""
+        """Asks another voter to campaign at once. Only a leader may call it."""
         request = TimeoutNow(term=self.current_term)
         self.outbox.append((node_id, RaftMessage(sender_id=self._self_id, timeout_now=request)))
 
     def next_tick_s(self) -> float:
-        """The time at which the library has to act even without a message."""
+        """Returns the time at which the library has to act even without a message."""
         if self.raft_state == LEADER:
             return min(self._next_append_at, self._commit_notice_at)
         return self._election_deadline
@@ -203,7 +210,7 @@ class HardenedRaft(RaftMessages):
         self.commit_index = max(self.commit_index, last_index)
 
     def send(self, node: Any, message: Mapping[str, Any]) -> bool:
-        """Called by the library to send a message."""
+        """Sends a message for the library."""
         encoded = encode_message(message, self._self_id)
         if encoded.HasField("request_vote"):
             self._address(encoded, node.id)
@@ -255,8 +262,9 @@ class HardenedRaft(RaftMessages):
             self._response_times[node] += round_trip_s
 
     def _is_campaign_allowed(self) -> bool:
-        """Called by the library when a campaign is due by its own reading of the clock, a moment after that of
-        `_tick`.
+        """Returns True if this node may campaign.
+
+        The library asks when a campaign is due by its own reading of the clock, a moment after that of `_tick`.
         """
         return self._may_campaign
 

@@ -235,7 +235,10 @@ class Journal(LibraryJournal):
             self.replace_all(self._entries[entryTo:])
 
     def clear(self) -> None:
-        """Never called: only a wiped node has an empty journal. `replace_all` clears and fills it in one step."""
+        """Fails, because it must never be called: only a wiped node has an empty journal.
+
+        `replace_all` clears and fills it in one step.
+        """
         invariant(False, "a journal is never cleared")
 
     @overload

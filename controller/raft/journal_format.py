@@ -128,16 +128,16 @@ def _later_group(data: bytes, offset: int, last_index: int) -> int | None:
     room = min(_LATER_ENTRIES_SOUGHT, (len(data) - offset) // ENTRY_OVERHEAD)
     for index in range(last_index + 2, last_index + 2 + room):
         sought = index.to_bytes(8, "little")
-        found = data.find(sought, offset + index_at)
-        while found >= 0:
-            start = found - index_at
+        match_at = data.find(sought, offset + index_at)
+        while match_at >= 0:
+            start = match_at - index_at
             if (
                 start + ENTRY_OVERHEAD <= len(data)
                 and _ENTRY.unpack_from(data, start)[4] == 0
                 and _read_entry(data, start)
             ):
                 return start
-            found = data.find(sought, found + 1)
+            match_at = data.find(sought, match_at + 1)
     return None
 
 

@@ -45,7 +45,7 @@ class Learners:
         return frozenset(self._learners)
 
     def is_new(self, node: Hashable, learner_id: int) -> bool:
-        """True if this re-admission is new, so that a target must be appended."""
+        """Returns True if this re-admission is new, so that a target must be appended."""
         learner = self._learners.get(node)
         return learner is None or learner.learner_id != learner_id
 

@@ -50,7 +50,7 @@ class Applier(Protocol):
         """Takes a snapshot, which replaces all entries up to its last one."""
 
     def leadership_lost(self) -> None:
-        """This node is no longer the leader."""
+        """Signals that this node is no longer the leader."""
 
 
 class RaftMessages(RaftReconfiguration):
@@ -169,7 +169,10 @@ class RaftMessages(RaftReconfiguration):
             self._election_deadline = float("-inf")  # the next tick campaigns
 
     def _on_timeout_now(self, node: Any, message: TimeoutNow) -> None:
-        """The leader hands over to this node. No pre-vote: the others would refuse it while they hear the leader."""
+        """Makes a campaign due at once, because the leader hands over to this node.
+
+        No pre-vote: the others would refuse it while they hear the leader.
+        """
         leads = message.term == self.current_term and node == self.leader_node
         if leads and self.is_voter:
             self._election_deadline = float("-inf")  # the next tick campaigns
@@ -204,7 +207,10 @@ class RaftMessages(RaftReconfiguration):
         self.follower_times[follower] = after_response(before, match_index, self._journal.last_index, self._now())
 
     def _on_learner_response(self, node: Any, response: NextNodeIndex, next_index: int) -> None:
-        """A learner gets entries, but counts neither for a commit nor for the majority that the leader must reach."""
+        """Handles the response of a learner.
+
+        A learner gets entries, but counts neither for a commit nor for the majority that the leader must reach.
+        """
         self.match_indexes[node] = 0
         if self._learners.is_new(node.id, response.learner_id):
             if self._applier.transferee is not None:
@@ -270,8 +276,10 @@ class RaftMessages(RaftReconfiguration):
 
 
 def _is_older_than(recovered_index: int, kind: str, message: RaftMessage) -> bool:
-    """True for a leader or candidate of the quorum that `klamm recover` has replaced. Lost controllers may come back
-    and be a majority of that quorum, but they must never lead this one (rule 43)."""
+    """Returns True for a leader or candidate of the quorum that `klamm recover` has replaced.
+
+    Lost controllers may come back and be a majority of that quorum, but they must never lead this one (rule 43).
+    """
     if kind == "request_vote":
         return 0 <= message.request_vote.last_log_index < recovered_index
     return kind in ("append_entries", "install_snapshot") and 0 <= getattr(message, kind).commit_index < recovered_index

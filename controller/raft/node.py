@@ -97,8 +97,10 @@ class RaftNode:
         decision_version: int = 0,
         on_file_repaired: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """`voters` are those in the configuration. They count until the log has some (voters.py), and show the way to
-        the quorum afterwards.
+        """Creates the node.
+
+        `voters` are those in the configuration. They count until the log has some (voters.py), and show the way to the
+        quorum afterwards.
 
         `on_role_change(LEADER, term)` is called once everything committed before that term is applied.
 
@@ -185,7 +187,10 @@ class RaftNode:
         self._transport.reach(others)
 
     def _places(self, core: RaftCore) -> dict[NodeId, tuple[str, int]]:
-        """Where the controllers are. The configuration counts for those that are in every file from the start."""
+        """Returns the addresses of the controllers.
+
+        The configuration counts for those that are in every file from the start.
+        """
         known = (*core.voters.voters.values(), *core.met.values())
         return places(known, joined=False) | self._voters | places(known, joined=True)
 
@@ -363,8 +368,10 @@ class RaftNode:
         return self._core.lag_of(node_id) if self._core else None
 
     def times_of(self, node_id: NodeId, *, is_observer: bool = False) -> tuple[int | None, int | None]:
-        """When a node was last heard, and last caught up, in milliseconds since 1970. Only a leader knows them, and
-        only those of its own term. For itself both are the present."""
+        """Returns when a node was last heard, and last caught up, in milliseconds since 1970.
+
+        Only a leader knows them, and only those of its own term. For itself both are the present.
+        """
         wall_ms = self._clock.wall_ms()
         if node_id == self._node_id and self.role is RaftRole.LEADER:
             return wall_ms, wall_ms
@@ -382,7 +389,7 @@ class RaftNode:
         return min((self._decision_versions.get(voter, 0) for voter in voters), default=0)
 
     def is_reachable(self, node_id: NodeId) -> bool:
-        """True if there is a connection to the node; always for itself."""
+        """Returns True if there is a connection to the node; always for itself."""
         return node_id == self._node_id or self._transport.is_connected(node_id)
 
     @staticmethod

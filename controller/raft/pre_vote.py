@@ -30,10 +30,10 @@ class PreVote:
         return len(self._granted) == self._needed
 
     def cancel(self) -> None:
-        """A leader was heard, or the term has moved."""
+        """Cancels the pre-vote, because a leader was heard or the term has changed."""
         self._term = None
 
 
 def log_is_current(last_term: int, last_index: int, own_last_term: int, own_last_index: int) -> bool:
-    """True if a log that ends like this may lead one that ends like ours (Raft, 5.4.1)."""
+    """Returns True if a log that ends like this may lead one that ends like ours (Raft, 5.4.1)."""
     return (last_term, last_index) >= (own_last_term, own_last_index)

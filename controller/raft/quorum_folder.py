@@ -141,7 +141,10 @@ def format_joining(
 
 
 def new_directory_id() -> bytes:
-    """A random one. Its text does not begin with a dash, so that it can be an argument of a command."""
+    """Returns a random directory id.
+
+    Its text does not begin with a dash, so that it can be an argument of a command.
+    """
     while True:
         directory_id = secrets.token_bytes(DIRECTORY_ID_BYTES)
         if not urlsafe_b64encode(directory_id).startswith(b"-"):
@@ -149,7 +152,10 @@ def new_directory_id() -> bytes:
 
 
 def check_unformatted(data_folder: Path, *, file_system: DurableFiles | None = None) -> None:
-    """:raises DataFolderError: the folder is formatted already, or holds files of a controller or of anybody else"""
+    """Checks that a folder may be formatted.
+
+    :raises DataFolderError: the folder is formatted already, or holds files of a controller or of anybody else
+    """
     disk = file_system or DiskFiles()
     held = _held_files(disk, data_folder)
     if held:
@@ -197,7 +203,7 @@ def readmit(
 
 
 def joins_later(data_folder: Path, *, file_system: DurableFiles | None = None) -> bool:
-    """True if the folder was formatted to join a running quorum.
+    """Returns True if the folder was formatted to join a running quorum.
 
     :raises DataFolderError: it is damaged
     """
@@ -356,7 +362,10 @@ def _look(disk: DurableFiles, folder: Path, node_id: NodeId, voters: Collection[
 
 
 def check_is_controllers(disk: DurableFiles, folder: Path) -> None:
-    """:raises DataFolderError: the folder has no file of a controller, but anybody else's"""
+    """Checks that a folder does not belong to another program.
+
+    :raises DataFolderError: the folder has no file of a controller, but anybody else's
+    """
     if not _held_files(disk, folder):
         _refuse_others(disk, folder)
 

@@ -86,17 +86,17 @@ class RaftReconfiguration(LibraryNames):
 
     def adopt_voters(self) -> None:
         """Lets the newest voter set of the log count. Call it whenever the log may have got or lost one."""
-        found = self._journal.voters.newest
-        if found == self._adopted:
+        newest = self._journal.voters.newest
+        if newest == self._adopted:
             return
         self._journal.sync()  # nobody may count by what a crash can take back
-        if found is not None:
+        if newest is not None:
             self._folder.follow_log()
-        self._adopted = found
-        self._count(self._first_voters if found is None else VoterSet.decode(found[1]))
+        self._adopted = newest
+        self._count(self._first_voters if newest is None else VoterSet.decode(newest[1]))
 
     def live_voters(self) -> set[NodeId]:
-        """As leader: the voters that hold entries of this term and have answered lately, and this controller."""
+        """Returns this leader, and the voters that hold entries of its term and have answered lately."""
         since = self._now() - self._config.leader_fallback_timeout_ms / 1000
         first = self.no_op_index or 0
         return {self._self_id} | {
@@ -143,7 +143,7 @@ class RaftReconfiguration(LibraryNames):
             self.outbox.append((node_id, message))
 
     def _meet(self, sender: Voter, *, passes_on: bool) -> None:
-        """A controller says who and where it is. If it has no vote, the leader sends it the log.
+        """Handles a controller's announcement of its id and address. If it has no vote, the leader sends it the log.
 
         It may not know the leader, or not even that it has been removed. So others pass this on to the leader.
         """

@@ -127,7 +127,10 @@ class SnapshotStore:
         part_bytes: int,
         voters_at: Callable[[int], bytes] = lambda _: b"",
     ) -> None:
-        """`take` returns the state of the state machine, `voters_at` the voter set after an entry."""
+        """Creates the store.
+
+        `take` returns the state of the state machine, `voters_at` the voter set after an entry.
+        """
         self._file_system = file_system
         self._path = folder / self.FILE_NAME
         self._take = take
@@ -167,7 +170,10 @@ class SnapshotStore:
         return self.newest is not None and repair_file(self._file_system, self._path, self.newest.encode())
 
     def require_fit(self, snapshot: Snapshot | None, first_index: int) -> None:
-        """:raises DataFolderError: there is a gap between the snapshot and a journal that begins with `first_index`"""
+        """Checks that the journal continues the snapshot.
+
+        :raises DataFolderError: there is a gap between the snapshot and a journal that begins with `first_index`
+        """
         last_index = 1 if snapshot is None else snapshot.last[1]
         # A snapshot is stored before the journal is cut, and its last two entries stay in the journal.
         latest_first = 1 if snapshot is None else snapshot.previous[1]
@@ -233,5 +239,8 @@ class SnapshotStore:
         return True
 
     def cancelTransmisstion(self, transmissionID: Hashable) -> None:
-        """The node cannot be reached. The next transmission starts from the beginning."""
+        """Stops sending the snapshot to a node that cannot be reached.
+
+        The next transmission starts from the beginning.
+        """
         self._sending.pop(transmissionID, None)

@@ -43,8 +43,11 @@ class VoterProgress(NamedTuple):
 
 
 def choose_transferee(voters: Iterable[VoterProgress], commit_index: int) -> NodeId | None:
-    """Of the voters that have all committed entries, the one that was heard last: one that has just died may have the
-    whole log, too. If none has them, any other that was heard last. None if there are no voters."""
+    """Chooses the most recently heard of the voters that have all committed entries.
+
+    One that has just died may have the whole log, too. If none has them, any other that was heard last. None if there
+    are no voters.
+    """
     best = max(voters, key=lambda voter: (voter.match_index >= commit_index, voter.heard_at), default=None)
     return None if best is None else best.node_id
 
@@ -60,7 +63,9 @@ class LeadershipTransfer:
         self._send_at_ms = now_ms
 
     def take_timeout_now(self, *, match_index: int, commit_index: int, last_index: int, now_ms: int) -> bool:
-        """True if TimeoutNow must be sent now. It may get lost, so it is repeated; a repetition changes nothing.
+        """Returns True if TimeoutNow must be sent now.
+
+        It may get lost, so it is repeated; a repetition changes nothing.
 
         Unlike the thesis, this also waits until the whole log is committed. With five voters, that takes more than the
         transferee, and the clients of uncommitted entries would not learn their outcome.

@@ -60,7 +60,10 @@ class GrpcRaftTransport(RaftServicer):
     """`RaftTransport` over gRPC. Add it to a server with `add_RaftServicer_to_server` before the server starts."""
 
     def __init__(self, *, network: NodeNetwork = TCP, clocks: PeerClocks | None = None) -> None:
-        """With `clocks`, the messages also carry the stamps by which controllers compare their clocks."""
+        """Creates the transport.
+
+        With `clocks`, the messages also carry the stamps by which controllers compare their clocks.
+        """
         self._network = network
         self._clocks = clocks
         self.sent, self.received = MessageCount(), MessageCount()
@@ -111,7 +114,7 @@ class GrpcRaftTransport(RaftServicer):
             peer.send(message)
 
     def is_connected(self, node_id: NodeId) -> bool:
-        """True if a stream to the peer is open."""
+        """Returns True if a stream to the peer is open."""
         peer = self._peers.get(node_id)
         return peer is not None and peer.connected
 
@@ -254,13 +257,19 @@ class Peer:
 
 
 def is_same_quorum(token: str, own_token: str) -> bool:
-    """True if two controllers may talk to each other. Those that joined later name no voters; their log does."""
+    """Returns True if two controllers may talk to each other.
+
+    Those that joined later name no voters; their log does.
+    """
     (quorum_id, _, voters), (own_quorum_id, _, own_voters) = token.rpartition("/"), own_token.rpartition("/")
     return quorum_id == own_quorum_id and (voters == own_voters or not voters or not own_voters)
 
 
 def wait_before_next(last_wait_ms: float, lasted_ms: float) -> float:
-    """The pause before the next stream. A peer without a formatted folder accepts each stream and ends it at once."""
+    """Returns the pause before the next stream.
+
+    A peer without a formatted folder accepts each stream and ends it at once.
+    """
     if lasted_ms > _RECONNECT_MS_MAX:
         return _RECONNECT_MS_FIRST
     return min(max(2 * last_wait_ms, _RECONNECT_MS_FIRST), _RECONNECT_MS_MAX)

@@ -58,7 +58,10 @@ class VoterSet:
 
     @classmethod
     def decode(cls, data: bytes) -> VoterSet:
-        """:raises ValueError: no controller has written this"""
+        """Decodes a voter set.
+
+        :raises ValueError: no controller has written this
+        """
         try:
             message = raft_pb2.VoterSet.FromString(data)
         except Exception as error:  # noqa: BLE001 - protobuf has a class of its own in each implementation
@@ -74,12 +77,12 @@ class VoterSet:
         return message.SerializeToString(deterministic=True)
 
     def has(self, node_id: NodeId, directory_id: bytes) -> bool:
-        """True if this controller votes, with this disk."""
+        """Returns True if this controller votes, with this disk."""
         voter = self.voters.get(node_id)
         return voter is not None and voter.directory_id == directory_id
 
     def at(self, addresses: Mapping[NodeId, tuple[str, int]]) -> VoterSet:
-        """The same voters, at the addresses where they are now."""
+        """Returns the same voters, at the addresses where they are now."""
         moved = {
             node_id: replace(voter, host=addresses[node_id][0], port=addresses[node_id][1])
             if node_id in addresses
@@ -90,11 +93,13 @@ class VoterSet:
 
 
 def places(voters: Iterable[Voter], *, joined: bool) -> dict[NodeId, tuple[str, int]]:
-    """The addresses of those that joined the quorum later, or of those that it began with.
+    """Returns the addresses of those that joined the quorum later, or of those that it began with.
 
     The first ones may call themselves otherwise than others call them, so their own word does not count for much.
     """
-    return {each.node_id: (each.host, each.port) for each in voters if each.host and bool(each.directory_id) is joined}
+    return {
+        voter.node_id: (voter.host, voter.port) for voter in voters if voter.host and bool(voter.directory_id) is joined
+    }
 
 
 class VoterHistory:
@@ -109,21 +114,21 @@ class VoterHistory:
         return self._sets[-1] if self._sets else None
 
     def at(self, index: int) -> bytes:
-        """The set that counts after this entry; b"" if the log has none up to there."""
+        """Returns the set that counts after this entry; b"" if the log has none up to there."""
         return next((data for at, data in reversed(self._sets) if at <= index), b"")
 
     def add(self, index: int, data: bytes) -> None:
-        """An entry with a voter set was appended."""
+        """Notes that an entry with a voter set was appended."""
         self._sets.append((index, data))
 
     def truncate_from(self, index: int) -> None:
-        """The log was cut: this entry and all later ones are gone."""
+        """Forgets the sets of this entry and all later ones, because the log was truncated."""
         while self._sets and self._sets[-1][0] >= index:
             self._sets.pop()
 
     def begin_with(self, index: int, data: bytes) -> None:
-        """A snapshot up to this entry has this set, or none."""
-        later = [(at, each) for at, each in self._sets if at > index]
+        """Replaces the sets up to this entry with that of a snapshot, which may have none."""
+        later = [(at, voter_set) for at, voter_set in self._sets if at > index]
         self._sets = [(index, data), *later] if data else later
 
 
@@ -137,11 +142,14 @@ class VoterChange:
     request_id: bytes = b""
 
     def is_done(self, voters: VoterSet) -> bool:
-        """True if this very request has led to these voters."""
+        """Returns True if this very request has led to these voters."""
         return bool(self.request_id) and self.request_id == voters.request_id
 
     def check(self, voters: VoterSet) -> None:
-        """:raises VoterChangeError: the change makes no sense with these voters"""
+        """Checks that the change can be applied.
+
+        :raises VoterChangeError: the change makes no sense with these voters
+        """
         node_id, held = self.voter.node_id, voters.voters.get(self.voter.node_id)
         if not self.removes:
             if held is not None:
@@ -165,12 +173,12 @@ class VoterChange:
             )
 
     def apply(self, voters: VoterSet) -> VoterSet:
-        """The voters after the change."""
-        others = [each for each in voters.voters.values() if each.node_id != self.voter.node_id]
+        """Returns the voters after the change."""
+        others = [voter for voter in voters.voters.values() if voter.node_id != self.voter.node_id]
         changed = VoterSet.of(others if self.removes else (*others, self.voter), self.request_id)
         return replace(changed, recovered_index=voters.recovered_index)
 
 
 def is_majority(some: Collection[NodeId], voters: Collection[NodeId]) -> bool:
-    """True if more than half of the voters are among these."""
+    """Returns True if more than half of the voters are among these."""
     return sum(voter in some for voter in voters) > len(voters) // 2

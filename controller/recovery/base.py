@@ -27,7 +27,7 @@ class Base:
     has_all_settings: bool = False  # no broker has seen newer settings, ACLs or users
 
     def contains(self, position: MetadataPosition) -> bool:
-        """True if the metadata have all that a broker at this position has seen."""
+        """Returns True if the metadata have all that a broker at this position has seen."""
         if self.history is not None:
             return self.history.contains(position, self.image.end_offset)
         own = self.position
@@ -38,7 +38,7 @@ class Base:
         return position.controller_epoch < own.controller_epoch
 
     def explains(self, broker: BrokerSurvey) -> bool:
-        """True if a log of this broker that the metadata lack was deleted or moved away, and not created later."""
+        """Returns True if a log of this broker that the metadata lack was deleted or moved away, and not created later."""
         position = broker.position
         return (
             broker.HasField("position")
@@ -53,13 +53,13 @@ def choose_base(cluster_id: str, brokers: Sequence[BrokerSurvey], controllers: S
     newest = max(copies, key=lambda broker: broker.copy.position.end_offset, default=None)
     positions = [broker.position for broker in brokers if broker.HasField("position")]
     candidates = []
-    for controller in sorted(controllers, key=lambda each: (each.last_term, each.last_index), reverse=True):
+    for controller in sorted(controllers, key=lambda survey: (survey.last_term, survey.last_index), reverse=True):
         state = ControllerState.restore(controller.state) if controller.state else ControllerState.empty()
         base = Base(state.image, f"the folder of controller {controller.controller_id}", state.history)
         if state.image.cluster_id == cluster_id and (newest is None or base.contains(newest.copy.position)):
             candidates.append(base)
     if candidates:
-        base = max(candidates, key=lambda each: sum(map(each.contains, positions)))
+        base = max(candidates, key=lambda candidate: sum(map(candidate.contains, positions)))
     elif newest is not None:
         image = MetadataImage.empty().replay(newest.copy.records, newest.copy.position.end_offset)
         base = Base(image, f"the copy in the folder of broker {newest.broker_id}", position=newest.copy.position)
@@ -67,14 +67,17 @@ def choose_base(cluster_id: str, brokers: Sequence[BrokerSurvey], controllers: S
         return Base(MetadataImage.empty())
     seen = [broker for broker in brokers if broker.HasField("position")]
     # Without any position, nothing shows that the settings are the last ones.
-    return replace(base, has_all_settings=bool(seen) and all(_has_settings_of(each, base, copies) for each in seen))
+    return replace(base, has_all_settings=bool(seen) and all(_has_settings_of(broker, base, copies) for broker in seen))
 
 
 def _has_settings_of(broker: BrokerSurvey, base: Base, copies: Sequence[BrokerSurvey]) -> bool:
-    """A broker may have seen more than the metadata have, and still no other settings: copies are a little late."""
+    """Returns True if the metadata have all settings that a broker has seen.
+
+    A broker may have seen more than the metadata have, and still no other settings: copies are a little late.
+    """
     position = broker.position
     return base.contains(position) or any(
-        base.contains(each.copy.position) and position.settings_offset <= each.copy.position.end_offset
-        for each in copies
-        if each.broker_id == broker.broker_id or each.copy.position.tenure_id == position.tenure_id
+        base.contains(holder.copy.position) and position.settings_offset <= holder.copy.position.end_offset
+        for holder in copies
+        if holder.broker_id == broker.broker_id or holder.copy.position.tenure_id == position.tenure_id
     )

@@ -21,23 +21,25 @@ def find_forks(brokers: Sequence[BrokerSurvey]) -> Iterator[str]:
             logs[log.topic, log.partition, log.topic_id][broker.broker_id] = log
     for (topic, number, _), replicas in sorted(logs.items()):
         forks = {
-            (one, other): offset
-            for one, other in combinations(sorted(replicas), 2)
-            if (offset := _fork_offset(replicas[one], replicas[other])) is not None
+            (broker_id, other): offset
+            for broker_id, other in combinations(sorted(replicas), 2)
+            if (offset := _fork_offset(replicas[broker_id], replicas[other])) is not None
         }
         if forks:
             sides = defaultdict[int, list[str]](list)
-            for one, other in forks:
-                sides[one].append(str(other))
-            against = "; ".join(f"broker {one} against {' and '.join(others)}" for one, others in sides.items())
+            for broker_id, other in forks:
+                sides[broker_id].append(str(other))
+            against = "; ".join(
+                f"broker {broker_id} against {' and '.join(others)}" for broker_id, others in sides.items()
+            )
             yield f"{topic}-{number} from offset {min(forks.values())} ({against})"
 
 
 def _fork_offset(log: LogSurvey, other: LogSurvey) -> int | None:
     starts = {start.epoch: start for start in other.epoch_starts}
     pairs = ((start, starts[start.epoch]) for start in log.epoch_starts if start.epoch in starts)
-    return min((min(one.base_offset, two.base_offset) for one, two in pairs if _differ(one, two)), default=None)
+    return min((min(start.base_offset, two.base_offset) for start, two in pairs if _differ(start, two)), default=None)
 
 
-def _differ(one: EpochStart, other: EpochStart) -> bool:
-    return one.crc != other.crc if one.base_offset == other.base_offset else one.is_first and other.is_first
+def _differ(start: EpochStart, other: EpochStart) -> bool:
+    return start.crc != other.crc if start.base_offset == other.base_offset else start.is_first and other.is_first

@@ -70,8 +70,10 @@ def plan_recovery(
     users_if_lost: Sequence[ScramCredential] = (),
     secret: bytes = b"",
 ) -> RecoveryPlan:
-    """`users` are added, or get these passwords; `users_if_lost` only if the metadata have none. `secret` is random,
-    and is taken if logins need one that is lost.
+    """Plans new metadata from a survey of the data folders.
+
+    `users` are added, or get these passwords; `users_if_lost` only if the metadata have none. `secret` is random, and
+    is taken if logins need one that is lost.
 
     :raises RecoveryError: there is no folder of a broker, or the folders do not belong together
     """
@@ -83,12 +85,14 @@ def plan_recovery(
     old, logs = base.image, [log for broker in brokers for log in broker.logs]
     positions = [broker.position for broker in brokers]
     offset = OFFSET_MARGIN + max(
-        old.end_offset, *(each.end_offset for each in positions), *(each.last_index for each in survey.controllers)
+        old.end_offset,
+        *(position.end_offset for position in positions),
+        *(controller.last_index for controller in survey.controllers),
     )
     term = EPOCH_MARGIN + max(
         old.controller_epoch,
-        *(each.controller_epoch for each in positions),
-        *(each.term for each in survey.controllers),
+        *(position.controller_epoch for position in positions),
+        *(controller.term for controller in survey.controllers),
     )
     epochs = [partition.leader_epoch for _, partition in old.partitions()]
     epochs += [LeaderEpoch(log.last_leader_epoch) for log in logs if log.last_leader_epoch < _EPOCH_MAX]
@@ -97,7 +101,7 @@ def plan_recovery(
     registrations = _registrations(old, brokers, offset)
     end_offset = MetadataOffset(offset + len(registrations))
     named = {
-        topic.name: replace(topic, partitions=tuple(_raised(each, leader_epoch) for each in topic.partitions))
+        topic.name: replace(topic, partitions=tuple(_raised(partition, leader_epoch) for partition in topic.partitions))
         for topic in topics.topics
     }
     users = users if old.scram_credentials else (*users_if_lost, *users)
@@ -161,26 +165,29 @@ def _refuse_forks(brokers: Sequence[BrokerSurvey]) -> None:
 def _registrations(
     old: MetadataImage, brokers: Sequence[BrokerSurvey], offset: int
 ) -> dict[BrokerId, BrokerRegistration]:
-    """All brokers are fenced, under epochs that no process has. So those that still run register again."""
-    found = dict(old.brokers)
+    """Returns the registrations of all brokers.
+
+    They are fenced, under epochs that no process has. So those that still run register again.
+    """
+    registrations = dict(old.brokers)
     for broker in brokers:
         broker_id = BrokerId(broker.broker_id)
         worker_of = BrokerId(broker.worker_of) if broker.HasField("worker_of") else None
         unknown = BrokerRegistration(broker_id, b"", BrokerEpoch(0), {}, None, True, False, b"", worker_of=worker_of)
-        found[broker_id] = replace(
-            found.get(broker_id, unknown),
+        registrations[broker_id] = replace(
+            registrations.get(broker_id, unknown),
             log_dir_id=broker.log_dir_id,
             metadata_version=METADATA_VERSION,
         )
     return {
         broker_id: replace(
-            found[broker_id],
+            registrations[broker_id],
             incarnation_id=_NO_INCARNATION,
             broker_epoch=BrokerEpoch(epoch),
             fenced=True,
             in_controlled_shutdown=False,
         )
-        for epoch, broker_id in enumerate(sorted(found), offset)
+        for epoch, broker_id in enumerate(sorted(registrations), offset)
     }
 
 
@@ -195,7 +202,7 @@ def _raised(partition: PartitionImage, leader_epoch: LeaderEpoch) -> PartitionIm
 def _settings(
     old: MetadataImage, topics: RecoveredTopics, unset: set[str], brokers: Sequence[BrokerSurvey]
 ) -> Iterator[MetadataRecord]:
-    internal = {each.name: each.configs for broker in brokers for each in broker.internal_topics}
+    internal = {topic.name: topic.configs for broker in brokers for topic in broker.internal_topics}
     for name in topics.adopted:
         # Settings under its name are those of a deleted topic.
         for key, value in sorted({**dict.fromkeys(old.topic_overrides(name)), **internal.get(name, {})}.items()):

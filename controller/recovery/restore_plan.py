@@ -27,10 +27,15 @@ def plan_restore(
     users: Sequence[ScramCredential] = (),
     secret: bytes = b"",
 ) -> RecoveryPlan:
-    """`racks` has every new broker. For `users` and `secret`, see `plan_recovery`."""
+    """Plans the metadata of a restored cluster.
+
+    `racks` has every new broker. For `users` and `secret`, see `plan_recovery`.
+    """
     brokers = {
-        BrokerId(each): BrokerRegistration(BrokerId(each), b"", BrokerEpoch(0), {}, racks[each], False, False, b"")
-        for each in sorted(racks)
+        BrokerId(broker_id): BrokerRegistration(
+            BrokerId(broker_id), b"", BrokerEpoch(0), {}, racks[broker_id], False, False, b""
+        )
+        for broker_id in sorted(racks)
     }
     placer = ReplicaPlacer(replace(MetadataImage.empty(), brokers=brokers), seed=0)
     image = replace(
@@ -51,10 +56,13 @@ def plan_restore(
     )
     position = MetadataPosition(cluster_id=cluster_id, end_offset=old.end_offset, controller_epoch=old.controller_epoch)
     surveys = {
-        each: BrokerSurvey(
-            broker_id=each, cluster_id=cluster_id, log_dir_id=log_dir_id(cluster_id, each).bytes, position=position
+        broker_id: BrokerSurvey(
+            broker_id=broker_id,
+            cluster_id=cluster_id,
+            log_dir_id=log_dir_id(cluster_id, broker_id).bytes,
+            position=position,
         )
-        for each in brokers
+        for broker_id in brokers
     }
     for topic, partition in image.partitions():
         for replica in partition.replicas:
@@ -78,9 +86,12 @@ def log_dir_id(cluster_id: str, broker_id: int, index: int = 0) -> UUID:
 
 
 def _placed(topic: TopicImage, placer: ReplicaPlacer, racks: Mapping[int, str]) -> TopicImage:
-    """A topic stays where it was if all its brokers are back."""
-    replicas = [each.target_replicas or each.replicas for each in topic.partitions]
-    if not all(broker_id in racks for each in replicas for broker_id in each):
+    """Returns the topic with its replicas on the new brokers.
+
+    A topic stays where it was if all its brokers are back.
+    """
+    replicas = [partition.target_replicas or partition.replicas for partition in topic.partitions]
+    if not all(broker_id in racks for assignment in replicas for broker_id in assignment):
         replicas = placer.place(len(replicas), min(max(map(len, replicas)), placer.broker_count))
     partitions = (
         PartitionImage(

@@ -46,9 +46,9 @@ def recover_topics(base: Base, brokers: Sequence[BrokerSurvey]) -> RecoveredTopi
     logs: dict[str, list[_Log]] = defaultdict(list)
     for broker in brokers:
         is_explained = base.explains(broker)
-        for found in broker.logs:
-            if topic_name_error(found.topic) is None and found.partition < PARTITIONS_MAX:
-                logs[found.topic].append(_Log(BrokerId(broker.broker_id), found, is_explained))
+        for survey in broker.logs:
+            if topic_name_error(survey.topic) is None and survey.partition < PARTITIONS_MAX:
+                logs[survey.topic].append(_Log(BrokerId(broker.broker_id), survey, is_explained))
     result = RecoveredTopics()
     taken = dict(base.image.topic_names)
     for name in (*base.image.topics, *sorted(logs.keys() - base.image.topics.keys())):
@@ -75,7 +75,9 @@ def _id_of(log: _Log) -> TopicId:
 
 
 def _choose_id(known: TopicImage | None, logs: Sequence[_Log]) -> TopicId | None:
-    """Several ids for a name mean that the topic was created again, or that a file is damaged.
+    """Chooses the id of a topic.
+
+    Several ids for a name mean that the topic was created again, or that a file is damaged.
 
     A topic that was created again begins above all leader epochs of the deleted one. Otherwise most logs are right.
     """
@@ -88,10 +90,12 @@ def _choose_id(known: TopicImage | None, logs: Sequence[_Log]) -> TopicId | None
         if _id_of(log) in epochs:
             counts[_id_of(log)] += 1
             epochs[_id_of(log)] += [
-                each for each in (log.survey.first_leader_epoch, log.survey.last_leader_epoch) if each >= 0
+                epoch for epoch in (log.survey.first_leader_epoch, log.survey.last_leader_epoch) if epoch >= 0
             ]
-    newest_start = max((min(each) for each in epochs.values() if each), default=0)
-    current = [topic_id for topic_id, each in epochs.items() if not each or max(each) >= newest_start]
+    newest_start = max((min(topic_epochs) for topic_epochs in epochs.values() if topic_epochs), default=0)
+    current = [
+        topic_id for topic_id, topic_epochs in epochs.items() if not topic_epochs or max(topic_epochs) >= newest_start
+    ]
     return max(current, key=counts.__getitem__, default=None)
 
 
@@ -103,22 +107,31 @@ def _partitions(
         by_number[log.survey.partition].append(log)
     count = max([len(topic.partitions), *(log.survey.partition + 1 for log in logs if not log.is_explained)])
     if not topic.partitions and len(by_number) < count:  # some are on brokers that are missing: so may the last ones be
-        internal = (each for broker in brokers for each in broker.internal_topics if each.name == topic.name)
-        count = max([count, *(each.partition_count for each in internal)])
+        internal = (
+            internal_topic
+            for broker in brokers
+            for internal_topic in broker.internal_topics
+            if internal_topic.name == topic.name
+        )
+        count = max([count, *(internal_topic.partition_count for internal_topic in internal)])
     ahead = {BrokerId(broker.broker_id) for broker in brokers if not base.explains(broker)}
     with_all_disks = {broker.broker_id for broker in brokers if not broker.lacks_log_dir}
     partitions = []
     for number in range(count):
-        name, found = f"{topic.name}-{number}", by_number.get(number, [])
-        holders = sorted(log.broker_id for log in found)
+        name, partition_logs = f"{topic.name}-{number}", by_number.get(number, [])
+        holders = sorted(log.broker_id for log in partition_logs)
         surveyed = with_all_disks.union(holders)  # the log of any other broker may be on a disk that was not read
-        if not found:
+        if not partition_logs:
             result.not_found.append(name)
         if number < len(topic.partitions):
             partition = topic.partitions[number]
-            if added := [each for each in holders if each in ahead and each not in partition.replicas]:
+            if added := [replica for replica in holders if replica in ahead and replica not in partition.replicas]:
                 result.moved.append(name)
-                kept = [each for each in partition.replicas if each in holders or each not in ahead & with_all_disks]
+                kept = [
+                    replica
+                    for replica in partition.replicas
+                    if replica in holders or replica not in ahead & with_all_disks
+                ]
                 partition = replace(
                     partition, replicas=(*kept, *added), adding_replicas=(), removing_replicas=(), target_replicas=()
                 )
@@ -136,7 +149,7 @@ def _partitions(
 
 
 def _for_comparison(
-    partition: PartitionImage, found: Sequence[BrokerId], surveyed: AbstractSet[int], *, is_current: bool
+    partition: PartitionImage, with_log: Sequence[BrokerId], surveyed: AbstractSet[int], *, is_current: bool
 ) -> PartitionImage:
     """Leaves the choice of the leader to a comparison of the logs (rule 37), because an old ISR proves nothing.
 
@@ -146,15 +159,15 @@ def _for_comparison(
     `is_current`: no broker has seen newer metadata. Then a replica that they show out of sync is no holder, so it is
     not elected while all those that were in sync are away.
     """
-    missing = tuple(each for each in partition.replicas if each not in surveyed)
-    holders = tuple(each for each in partition.replicas if each in found)
-    last_holders = tuple(each for each in partition.replicas if each in partition.last_holders)
+    missing = tuple(replica for replica in partition.replicas if replica not in surveyed)
+    holders = tuple(replica for replica in partition.replicas if replica in with_log)
+    last_holders = tuple(replica for replica in partition.replicas if replica in partition.last_holders)
     if last_holders and surveyed.isdisjoint(last_holders):
         holders, missing = last_holders, ()
     elif not holders:
         holders, missing = missing or partition.replicas, ()
     elif is_current:
-        holders = tuple(each for each in holders if each in last_holders) or holders
+        holders = tuple(replica for replica in holders if replica in last_holders) or holders
     return replace(
         partition,
         leader=None,
@@ -170,8 +183,10 @@ def _for_comparison(
 
 
 def _guess_replicas(logs: Mapping[int, Sequence[_Log]], base: Base, brokers: Sequence[BrokerSurvey]) -> list[BrokerId]:
-    """For a partition without a log: the brokers that are missing, or else those that miss a log directory, since one
-    of them has it. Otherwise it begins empty.
+    """Guesses the replicas of a partition without a log.
+
+    They are the brokers that are missing, or else those that miss a log directory, since one of them has it. Otherwise
+    it begins empty.
     """
     missing = sorted(base.image.brokers.keys() - {broker.broker_id for broker in brokers})
     incomplete = [BrokerId(broker.broker_id) for broker in brokers if broker.lacks_log_dir]

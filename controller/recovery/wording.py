@@ -17,7 +17,11 @@ def describe_plan(plan: RecoveryPlan, survey: Survey, voters: Sequence[int]) -> 
     """Returns one paragraph for each thing that the operator should know. `voters` are the controllers afterwards."""
     image, base, topics = plan.state.image, plan.base, plan.topics
     lines = [f"Cluster {image.cluster_id}, topics: {len(image.topics)}, partitions: {image.partition_count}."]
-    lines += [f"Controller {each.controller_id}: {each.damage}." for each in survey.controllers if each.damage]
+    lines += [
+        f"Controller {controller.controller_id}: {controller.damage}."
+        for controller in survey.controllers
+        if controller.damage
+    ]
     lines.append(
         f"The metadata come from {base.source}, up to offset {base.image.end_offset}."
         if base.source
@@ -31,7 +35,7 @@ def describe_plan(plan: RecoveryPlan, survey: Survey, voters: Sequence[int]) -> 
             f"NOT read: the folders of {missing}. Records and topics that only they have will be missing. Unless they "
             "are lost, add them with --report."
         )
-    if incomplete := sorted(each.broker_id for each in survey.brokers if each.lacks_log_dir):
+    if incomplete := sorted(broker.broker_id for broker in survey.brokers if broker.lacks_log_dir):
         lines.append(
             f"NOT read: a log directory of the brokers {_listed(incomplete)}. Records, replicas and topics that only "
             "these directories have may be missing. Unless their disks are lost, mount them and begin again, with new "
@@ -65,14 +69,17 @@ def describe_plan(plan: RecoveryPlan, survey: Survey, voters: Sequence[int]) -> 
 
 
 def _without_enough_replicas(plan: RecoveryPlan) -> list[str]:
-    """The high watermark of these topics cannot move, so what a killed broker had not checkpointed stays hidden."""
+    """Describes the topics that have too few replicas left.
+
+    The high watermark of these topics cannot move, so what a killed broker had not checkpointed stays hidden.
+    """
     rules, missing = TopicRules(plan.state.image), set(plan.missing_brokers)
     stalled = {
         topic.name
-        for topic, each in (plan.state.image.partitions() if missing else ())
+        for topic, partition in (plan.state.image.partitions() if missing else ())
         if 0
-        < len(set(each.replicas) - missing)
-        < rules.of(topic.name).effective_min_insync_replicas(len(each.replicas))
+        < len(set(partition.replicas) - missing)
+        < rules.of(topic.name).effective_min_insync_replicas(len(partition.replicas))
     }
     return sorted(stalled)
 

@@ -80,7 +80,7 @@ class CertificateAuthority:
         days: int = CERTIFICATE_DAYS,
         is_client: bool = True,
     ) -> bytes:
-        """A new key and its certificate in PEM: a key store for a server, a client, or both in one.
+        """Returns a new key and its certificate in PEM: a key store for a server, a client, or both in one.
 
         :param name: the common name (CN) of the subject
         :param hosts: host names and addresses at which a server is reached

@@ -73,13 +73,13 @@ def look_at_all() -> None:
 
 
 def expiry_times() -> dict[str, float]:
-    """When the certificates in use expire, in Unix time, by the files that they are in."""
-    found: dict[str, float] = {}
+    """Returns when the certificates in use expire, in Unix time, by the files that they are in."""
+    expiries: dict[str, float] = {}
     for certificates in list(_IN_USE):
         expires_at_s = certificates.current.expires_at_s
         if expires_at_s < float("inf"):
-            found[certificates.name] = min(expires_at_s, found.get(certificates.name, expires_at_s))
-    return found
+            expiries[certificates.name] = min(expires_at_s, expiries.get(certificates.name, expires_at_s))
+    return expiries
 
 
 async def watch_all() -> None:

@@ -17,7 +17,10 @@ _KEY_TYPES: Final = ("RSA", "secp256r1", "secp384r1")
 
 
 def check_key(stores: TlsStores) -> None:
-    """:raises KafkaConfigurationError: gRPC cannot use this type of key."""
+    """Checks that gRPC can use the private key.
+
+    :raises KafkaConfigurationError: gRPC cannot use this type of key.
+    """
     if stores.key_store is not None and stores.key_store.key_type not in _KEY_TYPES:
         raise KafkaConfigurationError(
             f"gRPC cannot use a key of type {stores.key_store.key_type}; use one of {', '.join(_KEY_TYPES)}"
@@ -33,7 +36,10 @@ def server_credentials(certificates: Certificates, *, require_client: bool) -> g
     given = certificates.current
 
     def fetch() -> grpc.ServerCertificateConfiguration | None:
-        """gRPC asks at each new connection, from its own threads. None: nothing has changed."""
+        """Returns the configuration for new certificates, or None to keep the old ones.
+
+        gRPC asks at each new connection, from its own threads. None: nothing has changed.
+        """
         nonlocal given
         newest = certificates.current
         if newest is given:

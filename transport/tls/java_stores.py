@@ -46,7 +46,7 @@ class _Store:
 
 
 def key_store_as_pem(data: bytes, password: str | None, key_password: str | None) -> bytes:
-    """The first key of a Java store, not encrypted, and its certificates. Any other data is returned as it is.
+    """Returns the first key of a Java store, not encrypted, and its certificates. Any other data is returned as it is.
 
     :raises KafkaConfigurationError: a password is wrong, or the store is damaged
     """
@@ -61,7 +61,7 @@ def key_store_as_pem(data: bytes, password: str | None, key_password: str | None
 
 
 def trust_store_as_pem(data: bytes, password: str | None) -> bytes:
-    """The certificates that a Java store trusts. Any other data is returned as it is.
+    """Returns the certificates that a Java store trusts. Any other data is returned as it is.
 
     :raises KafkaConfigurationError: the password is wrong, or the store is damaged
     """
@@ -100,21 +100,21 @@ def _read(data: bytes, password: str | None, password_setting: str) -> _Store | 
 def _read_pkcs12(data: bytes, password: str | None) -> _Store:
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
-    found = pkcs12.load_pkcs12(data, password.encode() if password else None)
-    others = [each.certificate for each in found.additional_certs]
+    bundle = pkcs12.load_pkcs12(data, password.encode() if password else None)
+    others = [additional.certificate for additional in bundle.additional_certs]
     keys = []
-    if found.key is not None:
-        chain = [] if found.cert is None else _take_chain(found.cert.certificate, others)
-        key = found.key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
-        keys.append(_Key(key, [each.public_bytes(Encoding.DER) for each in chain]))
-    return _Store(keys, [each.public_bytes(Encoding.DER) for each in others])
+    if bundle.key is not None:
+        chain = [] if bundle.cert is None else _take_chain(bundle.cert.certificate, others)
+        key = bundle.key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+        keys.append(_Key(key, [certificate.public_bytes(Encoding.DER) for certificate in chain]))
+    return _Store(keys, [certificate.public_bytes(Encoding.DER) for certificate in others])
 
 
 def _take_chain(own: x509.Certificate, others: list[x509.Certificate]) -> list[x509.Certificate]:
     """Takes the issuers of a certificate out of `others`. One that is also an entry of its own is in there twice."""
     chain = [own]
     while chain[-1].issuer != chain[-1].subject:
-        issuer = next((each for each in others if each.subject == chain[-1].issuer), None)
+        issuer = next((certificate for certificate in others if certificate.subject == chain[-1].issuer), None)
         if issuer is None:
             break
         others.remove(issuer)
@@ -146,7 +146,10 @@ class _Reader:
 
 
 def _read_jks(data: bytes, password: str | None) -> _Store:
-    """As in Java, the store can be read without its password, which only proves that it is unchanged."""
+    """Reads a store in the JKS format.
+
+    As in Java, the store can be read without its password, which only proves that it is unchanged.
+    """
     content, digest = data[:-_DIGEST_BYTES], data[-_DIGEST_BYTES:]
     if password and not hmac.compare_digest(digest, _digest(password, _INTEGRITY_SALT + content)):
         raise ValueError("wrong password")
@@ -173,7 +176,10 @@ def _read_jks(data: bytes, password: str | None) -> _Store:
 
 
 def _decrypt_jks_key(wrapped: bytes, password: str) -> bytes:
-    """The cipher text has a salt, the key combined with a chain of digests by XOR, and a digest of the key."""
+    """Decrypts a private key of a JKS store.
+
+    The cipher text has a salt, the key combined with a chain of digests by XOR, and a digest of the key.
+    """
     try:
         (content,) = der_elements(wrapped)
         _, text = der_elements(content)
@@ -184,7 +190,7 @@ def _decrypt_jks_key(wrapped: bytes, password: str) -> bytes:
     while len(stream) < len(encrypted):
         block = _digest(password, block)
         stream += block
-    key = bytes(one ^ other for one, other in zip(encrypted, stream, strict=False))
+    key = bytes(byte ^ other for byte, other in zip(encrypted, stream, strict=False))
     if not hmac.compare_digest(check, _digest(password, key)):
         raise KafkaConfigurationError("the private key has another password; set ssl.key.password")
     return key

@@ -41,7 +41,9 @@ class CertificateNames:
 
 
 def certificate_names(data: bytes) -> CertificateNames:
-    """The names in one certificate, as PEM or DER. Python's `getpeercert(binary_form=True)` gives DER, gRPC gives PEM.
+    """Returns the names in one certificate, as PEM or DER.
+
+    Python's `getpeercert(binary_form=True)` gives DER, gRPC gives PEM.
 
     :raises ValueError: this is no certificate
     """
@@ -49,7 +51,7 @@ def certificate_names(data: bytes) -> CertificateNames:
 
 
 def certificate_subject(data: bytes) -> str:
-    """The subject alone, also of a certificate whose alternative names cannot be read.
+    """Returns the subject alone, also of a certificate whose alternative names cannot be read.
 
     :raises ValueError: as above
     """
@@ -65,7 +67,10 @@ def _load(data: bytes) -> x509.Certificate:
 
 
 def names_of(certificate: x509.Certificate) -> CertificateNames:
-    """:raises ValueError: an extension cannot be read."""
+    """Returns the subject and the alternative names of a certificate.
+
+    :raises ValueError: an extension cannot be read.
+    """
     from cryptography import x509
 
     subject = subject_of(certificate.subject)
@@ -82,24 +87,24 @@ def names_of(certificate: x509.Certificate) -> CertificateNames:
 
 
 def subject_of(name: x509.Name) -> str:
-    """The text of a subject or issuer by RFC 2253: the last part comes first."""
+    """Returns the text of a subject or issuer by RFC 2253: the last part comes first."""
     return ",".join("+".join(map(_attribute, part)) for part in reversed(list(name.rdns)))
 
 
 def _attribute(attribute: x509.NameAttribute[Any]) -> str:
-    """One attribute as Java writes it, so that ACLs of Apache Kafka fit."""
+    """Returns one attribute as Java writes it, so that ACLs of Apache Kafka fit."""
     number = attribute.oid.dotted_string
     keyword = _KEYWORDS.get(number)
     if keyword is None or not isinstance(attribute.value, str):
         return f"{keyword or number}=#{_encoded_value(attribute).hex()}"
     value = attribute.value.strip(" ")
     before, _, after = attribute.value.partition(value) if value else (attribute.value, "", "")
-    text = "".join(f"\\{each}" if each in _ESCAPED else each for each in value)
+    text = "".join(f"\\{character}" if character in _ESCAPED else character for character in value)
     return f"{keyword}={_SPACE * len(before)}{text}{_SPACE * len(after)}"
 
 
 def _encoded_value(attribute: x509.NameAttribute[Any]) -> bytes:
-    """The attribute's value in DER: the last of the elements name > set > attribute > (number, value)."""
+    """Returns the attribute's value in DER: the last of the elements name > set > attribute > (number, value)."""
     from cryptography import x509
 
     data: bytes = x509.Name([attribute]).public_bytes()
@@ -109,7 +114,7 @@ def _encoded_value(attribute: x509.NameAttribute[Any]) -> bytes:
 
 
 def der_elements(data: bytes) -> list[bytes]:
-    """The contents of the DER elements that follow each other in `data`.
+    """Returns the contents of the DER elements that follow each other in `data`.
 
     :raises ValueError: one is cut off
     """
@@ -125,5 +130,7 @@ def der_elements(data: bytes) -> list[bytes]:
 
 
 def _content_start(data: bytes) -> int:
-    """The bytes of a DER element before its content: a type and a length, which may have a length of its own."""
+    """Returns the number of bytes before the content of a DER element: a type and a length, which may have a length of
+    its own.
+    """
     return 2 + (data[1] & 0x7F if data[1] & 0x80 else 0)

@@ -35,7 +35,9 @@ def issue_to_node(
     workers: int = 1,
     days: int = CERTIFICATE_DAYS,
 ) -> bytes:
-    """A new key and its certificate in PEM, good for this node in these roles alone. `workers` is its `num.workers`.
+    """Returns a new key and its certificate in PEM, good for this node in these roles alone.
+
+    `workers` is its `num.workers`.
 
     :raises KafkaConfigurationError: the authority names no cluster, or this node cannot have workers
     """

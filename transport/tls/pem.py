@@ -54,7 +54,10 @@ class TrustStore:
 
 
 def read_key_store(data: bytes, password: str | None, now_s: float, may_be_expired: bool = False) -> KeyStore:
-    """:raises KafkaConfigurationError: it cannot be used; says what to do, and nothing of the key."""
+    """Reads and checks a private key and its certificates in PEM.
+
+    :raises KafkaConfigurationError: it cannot be used; says what to do, and nothing of the key.
+    """
     keys, certificates = _blocks(data)
     if len(keys) != 1:
         raise KafkaConfigurationError(f"must have one private key, and has {len(keys) or 'none'}")
@@ -78,18 +81,21 @@ def read_key_store(data: bytes, password: str | None, now_s: float, may_be_expir
         ),
         certificate_chain=_joined(certificates),
         names=names_of(chain[0]),
-        expires_at_s=min(_time(each, "not_valid_after") for each in chain),
+        expires_at_s=min(_time(certificate, "not_valid_after") for certificate in chain),
         key_type=_key_type(key),
     )
 
 
 def read_trust_store(data: bytes, now_s: float, may_be_expired: bool = False) -> TrustStore:
-    """:raises KafkaConfigurationError: it cannot be used; says what to do."""
+    """Reads and checks trusted certificates in PEM.
+
+    :raises KafkaConfigurationError: it cannot be used; says what to do.
+    """
     _, texts = _blocks(data)
     if not texts:
         raise KafkaConfigurationError("has no certificate; it must have that of each authority (CA) to trust")
     loaded = _load_certificates(texts)
-    ends = [_time(each, "not_valid_after") for each in loaded]
+    ends = [_time(certificate, "not_valid_after") for certificate in loaded]
     valid = [number for number, end in enumerate(ends) if end > now_s]
     valid = list(range(len(ends))) if may_be_expired and not valid else valid  # TLS then refuses all that they issued
     if not valid:
@@ -104,7 +110,7 @@ def read_trust_store(data: bytes, now_s: float, may_be_expired: bool = False) ->
 
 
 def read_certificates(data: bytes) -> list[tuple[CertificateNames, str, float]]:
-    """For each certificate in a text: its names, the subject of its issuer, and the Unix time of its expiry.
+    """Returns the names, the issuer's subject and the Unix time of expiry of each certificate in a text.
 
     :raises KafkaConfigurationError: there is none, or one cannot be read
     """
@@ -112,12 +118,13 @@ def read_certificates(data: bytes) -> list[tuple[CertificateNames, str, float]]:
     if not texts:
         raise KafkaConfigurationError("has no certificate")
     return [
-        (names_of(each), subject_of(each.issuer), _time(each, "not_valid_after")) for each in _load_certificates(texts)
+        (names_of(certificate), subject_of(certificate.issuer), _time(certificate, "not_valid_after"))
+        for certificate in _load_certificates(texts)
     ]
 
 
 def _blocks(data: bytes) -> tuple[list[bytes], list[bytes]]:
-    """The private keys and the certificates in a text. Anything between them is a comment."""
+    """Returns the private keys and the certificates in a text. Anything between them is a comment."""
     keys: list[bytes] = []
     certificates: list[bytes] = []
     for block in _BLOCK.finditer(data):
@@ -189,7 +196,10 @@ def _check_time(certificate: x509.Certificate, now_s: float, may_be_expired: boo
 
 
 def _time(certificate: x509.Certificate, name: str) -> float:
-    """Since version 42, cryptography has a second property for each time, which names the time zone."""
+    """Returns a time of a certificate as Unix time.
+
+    Since version 42, cryptography has a second property for each time, which names the time zone.
+    """
     with real_datetime():
         time: datetime = getattr(certificate, f"{name}_utc", None) or getattr(certificate, name)
     return time.replace(tzinfo=UTC).timestamp()

@@ -51,7 +51,7 @@ def check_trust(stores: TlsStores) -> None:
 
 
 def for_same_subject(stores: TlsStores) -> TlsStores:
-    """If a trusted authority has signed the own certificate under its own subject, trusts that certificate instead.
+    """Trusts the own certificate in place of its authority, if that has signed it under its own subject.
 
     Without key identifiers, OpenSSL and gRPC take such a certificate for a self-signed one, which Java does not. gRPC
     looks at only one trusted certificate of each subject, so it cannot have both.
@@ -64,11 +64,11 @@ def for_same_subject(stores: TlsStores) -> TlsStores:
         return stores
     certificate = x509.load_pem_x509_certificate(own.certificate_chain)
     trusted = x509.load_pem_x509_certificates(trust.certificates)
-    others = [each for each in trusted if each.subject != certificate.subject]
-    for authority in (each for each in trusted if each not in (certificate, *others)):
+    others = [authority for authority in trusted if authority.subject != certificate.subject]
+    for authority in (authority for authority in trusted if authority not in (certificate, *others)):
         with suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
             certificate.verify_directly_issued_by(authority)
-            text = b"".join(each.public_bytes(Encoding.PEM) for each in (certificate, *others))
+            text = b"".join(authority.public_bytes(Encoding.PEM) for authority in (certificate, *others))
             remark = (
                 f"the certificate of {own.names.subject} has the subject of its authority, so nodes with another key "
                 "store, and many clients, refuse it; give the authority another subject"

@@ -40,7 +40,10 @@ class ServerIdentities:
     """The identities of the servers that one process calls. It may be used from any thread, and never blocks."""
 
     def __init__(self, certificates: Certificates | None) -> None:
-        """:param certificates: they name the trusted authorities; None: any certificate is taken"""
+        """Starts without any known server.
+
+        :param certificates: they name the trusted authorities; None: any certificate is taken
+        """
         self._certificates = certificates
         self._lock = threading.Lock()
         self._identities: dict[str, ServerIdentity] = {}
@@ -65,7 +68,10 @@ class ServerIdentities:
         await asyncio.to_thread(self._look_ups[address].join, timeout_s)
 
     def doubt(self, address: str) -> None:
-        """Call this when a connection has failed: the server may have another certificate now."""
+        """Marks a server's identity as unconfirmed.
+
+        Call this when a connection has failed: the server may have another certificate now.
+        """
         self._confirmed.discard(address)
         self._maybe_look_up(address, time.monotonic())
 
@@ -115,7 +121,7 @@ def _context(certificates: Certificates | None) -> ssl.SSLContext:
 
 
 def _name_in(certificate: Any) -> str | None:
-    """As gRPC chooses it: an alternative name, and only without any the common name."""
+    """Returns the server's name as gRPC chooses it: an alternative name, or the common name if it has none."""
     others = certificate.get("subjectAltName", ())
     names = [name for kind, name in others if kind == "DNS"]
     names += [f"[{name}]" if ":" in name else name for kind, name in others if kind == "IP Address"]

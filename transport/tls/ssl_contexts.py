@@ -19,7 +19,10 @@ Configure = Callable[[ssl.SSLContext], None]
 
 
 def client_context(certificates: Certificates, configure: Configure = lambda context: None) -> ssl.SSLContext:
-    """A context for the next connection of a client. It checks the server's certificate and the name of its host."""
+    """Returns a context for the next connection of a client.
+
+    It checks the server's certificate and the name of its host.
+    """
     stores = certificates.current
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     load_stores(context, stores)
@@ -42,7 +45,9 @@ class ServerContexts:
         client_auth: ssl.VerifyMode = ssl.CERT_NONE,
         configure: Configure = lambda context: None,
     ) -> None:
-        """:param client_auth: whether clients may or must show a certificate, which a trusted authority has issued
+        """Creates the first context.
+
+        :param client_auth: whether clients may or must show a certificate, which a trusted authority has issued
         :raises KafkaConfigurationError: there is no key, or no trust for clients' certificates
         """
         self.certificates = certificates
@@ -52,7 +57,7 @@ class ServerContexts:
         self._newest = self._build(self._stores)
 
     def newest(self) -> ssl.SSLContext:
-        """With the key and the trust of the last certificates that could be used."""
+        """Returns a context with the key and the trust of the last certificates that could be used."""
         stores = self.certificates.current
         if stores is not self._stores:
             self._stores = stores
@@ -100,7 +105,10 @@ def load_stores(context: ssl.SSLContext, stores: TlsStores) -> None:
 
 
 def _load_key_store(context: ssl.SSLContext, key_store: KeyStore) -> None:
-    """`ssl` takes keys from files only. So it gets one for a moment, encrypted with a password that nobody else has."""
+    """Loads a key and its certificates into a context.
+
+    `ssl` takes keys from files only. So it gets one for a moment, encrypted with a password that nobody else has.
+    """
     from cryptography.hazmat.primitives import serialization
 
     password = secrets.token_bytes(24).hex().encode()

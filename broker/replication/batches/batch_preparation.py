@@ -74,7 +74,7 @@ def _steps(records: Buffer, header: RecordBatchHeader, config: TopicConfig, wall
 def correct(
     records: Buffer, header: RecordBatchHeader, config: TopicConfig, wall_ms: int, plain: bytes, check: RecordCheck
 ) -> PreparedBatch:
-    """The end of `prepare`, for a batch whose `plain` records `check` has read."""
+    """Does the last step of `prepare`, for a batch whose `plain` records `check` has read."""
     return _at_once(_corrected(records, header, config, wall_ms, plain, check))
 
 
@@ -108,8 +108,9 @@ class BatchPreparation:
     async def prepare(
         self, unprepared: UnpreparedBatch, is_wanted: Callable[[], bool] = lambda: True
     ) -> PreparedBatch | None:
-        """Like the function `prepare`, but other requests are served while it runs. Returns None if `is_wanted` is no
-        longer true.
+        """Prepares a batch like the function `prepare`, but lets other requests be served while it runs.
+
+        Returns None if `is_wanted` is no longer true.
 
         :raises KafkaError: for the same reasons.
         """
@@ -129,7 +130,10 @@ class BatchPreparation:
 
 
 def _lower_priority() -> None:
-    """One client can keep a codec busy, and the event loop may share its core. Only Linux has priorities by thread."""
+    """Lowers the priority of the calling thread on Linux.
+
+    One client can keep a codec busy, and the event loop may share its core. Only Linux has priorities by thread.
+    """
     if sys.platform == "linux":
         with suppress(OSError):
             os.nice(10)

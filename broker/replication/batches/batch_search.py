@@ -43,15 +43,15 @@ class BatchSearch:
     def find_first(
         self, header: RecordBatchHeader, read_batch: Callable[[], bytes], timestamp_ms: int, offset_min: int
     ) -> TimedOffset | None:
-        """Like `batch_time.first_record_at`.
+        """Finds the first record at or after a time, like `batch_time.first_record_at`.
 
         :raises UnsearchedBatch: the search would take long.
         :raises LargeBatchError: the batch is large, and `reads_large` is not set.
         """
-        found = search_header(header, timestamp_ms, offset_min)
+        timed_offset = search_header(header, timestamp_ms, offset_min)
         key = _key(header, timestamp_ms, offset_min)
-        if found is not None or key in self._known:
-            return found or self._known[key]
+        if timed_offset is not None or key in self._known:
+            return timed_offset or self._known[key]
         if header.size_bytes > USUAL_BATCH_BYTES_MAX and not self.reads_large:
             raise LargeBatchError
         batch = read_batch()
@@ -62,7 +62,14 @@ class BatchSearch:
             records = records_of(batch, header, IN_LINE_BYTES_MAX)
         except InvalidRecordError:  # larger than that
             raise unsearched from None
-        return next((found for found in search(header, records, timestamp_ms, offset_min) if found is not None), None)
+        return next(
+            (
+                timed_offset
+                for timed_offset in search(header, records, timestamp_ms, offset_min)
+                if timed_offset is not None
+            ),
+            None,
+        )
 
     async def search_aside(self, unsearched: UnsearchedBatch) -> None:
         """Searches a large batch while other requests are served.
@@ -70,13 +77,13 @@ class BatchSearch:
         :raises KafkaError: see `first_record_at`.
         """
         header, timestamp_ms, offset_min = unsearched.header, unsearched.timestamp_ms, unsearched.offset_min
-        found = None
+        timed_offset = None
         records = await in_thread(lambda: records_of(unsearched.batch, header))
-        for found in search(header, records, timestamp_ms, offset_min):
-            if found is not None:
+        for timed_offset in search(header, records, timestamp_ms, offset_min):
+            if timed_offset is not None:
                 break
             await asyncio.sleep(0)
-        self._known[_key(header, timestamp_ms, offset_min)] = found
+        self._known[_key(header, timestamp_ms, offset_min)] = timed_offset
 
 
 def _key(header: RecordBatchHeader, timestamp_ms: int, offset_min: int) -> _Key:

@@ -32,7 +32,10 @@ _COPIED_BYTES_MAX: Final = 16 * 1024
 def prepare_in_line(
     records: Buffer, header: RecordBatchHeader, config: TopicConfig, wall_ms: int, start: int | None = None
 ) -> PreparedBatch | None:
-    """Like `prepare`, but returns None if that would take too long. For `start`, see `PartitionProduce`."""
+    """Prepares a batch like `prepare`, but returns None if that would take too long.
+
+    For `start`, see `PartitionProduce`.
+    """
     recompresses = needs_recompression(header, config.compression_type)
     if recompresses and header.size_bytes > IN_LINE_BYTES_MAX:
         return None
@@ -65,7 +68,7 @@ def prepare_in_line(
 
 
 def _in_place(records: Buffer, start: int) -> tuple[bytes, int, int]:
-    """A buffer with the records of a batch, and from where to where they are there.
+    """Returns a buffer with the records of a batch, and their start and end in it.
 
     If the records are large, copying them would take longer than checking them.
     """

@@ -40,7 +40,7 @@ class PreparedBatch(Value):
         self.config: Final = config
 
     def suits(self, config: TopicConfig) -> bool:
-        """True if the topic still has the settings that the batch was prepared for."""
+        """Returns True if the topic still has the settings that the batch was prepared for."""
         return config is self.config or _relevant(config) == _relevant(self.config)
 
 
@@ -67,7 +67,9 @@ def _relevant(config: TopicConfig) -> tuple[object, ...]:
 
 
 def needs_preparation(header: RecordBatchHeader, config: TopicConfig) -> bool:
-    """True if the batch must be prepared even if the broker does not check records (record.validation.enable=false)."""
+    """Returns True if the batch must be prepared even if the broker does not check records
+    (record.validation.enable=false).
+    """
     if header.max_timestamp < header.base_timestamp and not config.log_append_time:
         return True
     if config.max_decompressed_message_bytes < NO_DECOMPRESSED_LIMIT and header.compression:
@@ -78,7 +80,10 @@ def needs_preparation(header: RecordBatchHeader, config: TopicConfig) -> bool:
 def may_be_invalid(
     check: RecordCheck, size_bytes: int, header: RecordBatchHeader, config: TopicConfig, wall_ms: int
 ) -> bool:
-    """True if some of the records, which have this size uncompressed, may be invalid. `find_errors` finds out."""
+    """Returns True if some of the records, which have this size uncompressed, may be invalid.
+
+    `find_errors` finds out.
+    """
     if config.delay_topic_id or (size_bytes > config.max_decompressed_message_bytes and header.compression):
         return True
     if header.attributes & DELETE_HORIZON_FLAG or (config.compacted and not check.all_have_keys):
@@ -98,7 +103,7 @@ def may_be_invalid(
 def with_times(
     records: Buffer, header: RecordBatchHeader, config: TopicConfig, check: RecordCheck
 ) -> tuple[Buffer, RecordBatchHeader]:
-    """The batch with the largest timestamp of its records in the header."""
+    """Returns the batch with the largest timestamp of its records in the header."""
     newest = max(header.base_timestamp + check.newest, -1)
     if config.log_append_time or (header.max_timestamp == newest and not header.attributes & LOG_APPEND_TIME_FLAG):
         return records, header

@@ -28,7 +28,7 @@ _CRC_START: Final = 21
 
 
 def needs_recompression(header: RecordBatchHeader, compression_type: str) -> bool:
-    """True if the batch's codec is not the topic's."""
+    """Returns True if the batch's codec is not the topic's."""
     return (
         compression_type != PRODUCER and bool(header.record_count) and header.compression != _NUMBERS[compression_type]
     )
@@ -37,7 +37,7 @@ def needs_recompression(header: RecordBatchHeader, compression_type: str) -> boo
 def recompress(
     batch: bytes, header: RecordBatchHeader, compression_type: str, records: bytes | None = None
 ) -> bytearray:
-    """The same batch, compressed with the topic's codec, or with its own if the topic has none.
+    """Returns the same batch, compressed with the topic's codec, or with its own if the topic has none.
 
     `records` are its uncompressed records, if known.
 

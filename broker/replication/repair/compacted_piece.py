@@ -21,7 +21,7 @@ _READ_BYTES: Final = 256 * 1024
 
 
 async def fits_removals(log: PartitionLog, damaged: DamagedRange, piece: Piece) -> bool:
-    """True if the log is consistent with this piece in it.
+    """Returns True if the log is consistent with this piece in it.
 
     :raises KafkaStorageError: the disk failed.
     """
@@ -40,7 +40,7 @@ async def fits_removals(log: PartitionLog, damaged: DamagedRange, piece: Piece) 
 
 
 async def _has_open_transaction(log: PartitionLog, end_offset: Offset) -> bool:
-    """True if a transaction has a batch before `end_offset`, and no marker; or if damage hides whether one has."""
+    """Returns True if a transaction has a batch before `end_offset`, and no marker; or if damage hides whether one has."""
     producers: set[int] = set()
     offset = 0
     while not log.closed and (offset := max(offset, log.log_start_offset)) < min(end_offset, log.log_end_offset):
@@ -48,7 +48,7 @@ async def _has_open_transaction(log: PartitionLog, end_offset: Offset) -> bool:
             records = log.view(Offset(offset), max_bytes=_READ_BYTES, end_offset=end_offset)
         except LogCorruptError:
             # A gap may be all that lies between the last batch and the range.
-            return bool(producers) or any(each.first_offset < end_offset for each in log.damage.ranges)
+            return bool(producers) or any(damaged.first_offset < end_offset for damaged in log.damage.ranges)
         if not records:
             break
         offset = _follow_transactions(records, producers)

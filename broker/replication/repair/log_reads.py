@@ -25,7 +25,7 @@ class LogReads:
     """One per broker. The reads go at full speed, and few at a time."""
 
     def __init__(self, on_ended: Callable[[asyncio.Task[None]], None]) -> None:
-        """`on_ended` is called with each task that has ended, perhaps because of a bug."""
+        """Sets up the reads. `on_ended` is called with each task that has ended, perhaps because of a bug."""
         self._on_ended = on_ended
         self._slots = asyncio.Semaphore(_READS_AT_ONCE)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -47,7 +47,7 @@ class LogReads:
         await end_tasks(*self._tasks)
 
     async def read(self, log: PartitionLog, is_needed: Callable[[], bool]) -> bool:
-        """Has the log find its damage, if that is still needed when its turn comes. False if it was not read."""
+        """Reads the log to find its damage, if that is still needed when its turn comes. False if it was not read."""
         async with self._slots:
             if not is_needed():
                 return False
@@ -67,7 +67,7 @@ class LogReads:
 
 
 def check_files(log: PartitionLog) -> bool:
-    """Has the log notice files that were deleted or replaced after it wrote or read them. False if it could not."""
+    """Looks for files that were deleted or replaced after the log wrote or read them. False if it could not."""
     if log.closed:
         return False
     try:

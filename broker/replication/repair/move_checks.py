@@ -46,7 +46,7 @@ class MoveChecks:
         random: Random,
         on_ended: Callable[[asyncio.Task[None]], None],
     ) -> None:
-        """`on_ended` is called with each task that has ended, perhaps because of a bug."""
+        """Sets up the checks. `on_ended` is called with each task that has ended, perhaps because of a bug."""
         self._broker_id = broker_id
         self._image = image
         self._reads = reads
@@ -82,14 +82,18 @@ class MoveChecks:
         await end_tasks(*self._tasks.values())
 
     def _awaited(self, partition: Partition) -> PartitionImage | None:
-        """The state of the partition, if its move waits for the word of this replica."""
+        """Returns the state of the partition, if its move waits for a report from this replica."""
         image = self._image()
-        found = image.partition(partition.topic_id_partition.topic_id, partition.key[1])
-        if found is None or partition.closed is not None:
+        partition_image = image.partition(partition.topic_id_partition.topic_id, partition.key[1])
+        if partition_image is None or partition.closed is not None:
             return None
-        target = set(found.target_replicas)
-        asked = target.intersection(found.adding_replicas) or target
-        return found if found.removing_replicas and self._broker_id in asked and target <= set(found.isr) else None
+        target = set(partition_image.target_replicas)
+        asked = target.intersection(partition_image.adding_replicas) or target
+        return (
+            partition_image
+            if partition_image.removing_replicas and self._broker_id in asked and target <= set(partition_image.isr)
+            else None
+        )
 
     async def _run(self, partition: Partition) -> None:
         try:
@@ -114,10 +118,12 @@ class MoveChecks:
         command = CompleteReassignmentsCommand(broker_id=self._broker_id, broker_epoch=broker_epoch)
         asked: list[object] = []
         for partition in replicas:
-            found, log = self._awaited(partition), partition.log
-            if found is not None and partition in self._checked and not log.damage and log.failure is None:
+            partition_image, log = self._awaited(partition), partition.log
+            if partition_image is not None and partition in self._checked and not log.damage and log.failure is None:
                 topic_id, number = partition.key
-                command.partitions.add(topic_id=topic_id, partition=number, partition_epoch=found.partition_epoch)
+                command.partitions.add(
+                    topic_id=topic_id, partition=number, partition_epoch=partition_image.partition_epoch
+                )
                 asked.append(partition)
         return Command(complete_reassignments=command), asked
 

@@ -76,7 +76,7 @@ class Repairs:
         random: Random,
         on_ended: Callable[[asyncio.Task[None]], None],
     ) -> None:
-        """`on_ended` is called with each task that has ended, perhaps because of a bug."""
+        """Sets up the repairs. `on_ended` is called with each task that has ended, perhaps because of a bug."""
         self._broker_id = broker_id
         self._broker_epoch = broker_epoch
         self._image = image
@@ -98,14 +98,17 @@ class Repairs:
             self._found(partition)
 
     def replace_old_segments(self, partition: Partition) -> None:
-        """Call this for a leader. If its log has old segments, it hands over to a replica that has none."""
+        """Starts to hand the leadership over if the log has stale segments and another log may be better.
+
+        Call this for a leader. If its log has old segments, it hands over to a replica that has none.
+        """
         is_new = partition.log.state.has_old_segments and partition not in self._with_old_segments
         if is_new and not self._is_stopped and self._may_be_replaced(partition):
             self._with_old_segments.add(partition)
             self._start(self._hand_over_old_segments(partition), f"old-segments-hand-over-{partition}")
 
     def is_running(self, partition: Partition) -> bool:
-        """True until the repair of this replica has done its last write."""
+        """Returns True until the repair of this replica has done its last write."""
         return partition in self._running
 
     async def shutdown(self) -> None:
@@ -193,16 +196,20 @@ class Repairs:
     # -- the other replicas
 
     def _peers(self, partition: Partition) -> list[BrokerId]:
-        """The other replicas, with those first that are most likely to answer, and followers before the leader."""
+        """Returns the other replicas, with those first that are most likely to answer, and followers before the leader."""
         image = self._image()
-        found = image.partition(partition.topic_id_partition.topic_id, partition.key[1])
-        if found is None:
+        partition_image = image.partition(partition.topic_id_partition.topic_id, partition.key[1])
+        if partition_image is None:
             return []
 
         def rank(peer: BrokerId) -> tuple[bool, bool, bool]:
-            return peer not in partition.host.active_brokers, peer not in found.isr, peer == found.leader
+            return (
+                peer not in partition.host.active_brokers,
+                peer not in partition_image.isr,
+                peer == partition_image.leader,
+            )
 
-        return sorted((peer for peer in found.replicas if peer != self._broker_id), key=rank)
+        return sorted((peer for peer in partition_image.replicas if peer != self._broker_id), key=rank)
 
     async def _ask(self, peer: BrokerId, request: FetchRangeRequest) -> FetchRangeResponse:
         broker = self._image().brokers.get(peer)
@@ -231,7 +238,10 @@ class Repairs:
             problems.clear(*name, ProblemKind.LOG_OUTDATED)
 
     def _may_be_replaced(self, partition: Partition) -> bool:
-        """True while a log with old segments leads, and another may be better. If none can be, it loses its mark."""
+        """Returns True while a log with old segments leads, and another may be better.
+
+        If none can be, it loses its mark.
+        """
         leader, state = partition.leader, partition.log.state
         if leader is None or partition.closed is not None or not state.has_old_segments:
             return False
@@ -275,17 +285,21 @@ class Repairs:
     # -- the status
 
     def _is_target(self, partition: Partition) -> bool:
-        """True if this replica stays in a reassignment that removes others."""
-        found = self._image().partition(partition.topic_id_partition.topic_id, partition.key[1])
-        return found is not None and bool(found.removing_replicas) and self._broker_id in found.target_replicas
+        """Returns True if this replica stays in a reassignment that removes others."""
+        partition_image = self._image().partition(partition.topic_id_partition.topic_id, partition.key[1])
+        return (
+            partition_image is not None
+            and bool(partition_image.removing_replicas)
+            and self._broker_id in partition_image.target_replicas
+        )
 
     def _report(self, partition: Partition, running: _Running) -> None:
         if partition.closed is not None:
             return
         damage, problems, name = partition.log.damage, partition.host.problems, (partition.topic, partition.key[1])
         ranges = damage.ranges
-        lost = [each for each in ranges if each in damage.unrepairable]
-        waiting = [each for each in ranges if each not in damage.unrepairable]
+        lost = [damaged for damaged in ranges if damaged in damage.unrepairable]
+        waiting = [damaged for damaged in ranges if damaged not in damage.unrepairable]
         move = " A move of the partition waits until a replica that stays is intact." * self._is_target(partition)
         if lost:
             message = f"{_described(lost)}, and {_what_is_left(name, running.repair.with_unfit_copy)}{move}"

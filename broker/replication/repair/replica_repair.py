@@ -59,8 +59,10 @@ class ReplicaRepair:
             if await self._writer.restore_file(segment, clock.wall_ms()) and segment.removed:
                 self._note(ProblemKind.FILE_REBUILT, f"{segment.path} was deleted or replaced, and is written again.")
         offset = 0
-        while not log.closed and (found := next((each for each in damage.ranges if each.end_offset > offset), None)):
-            damaged = self._examined(found)
+        while not log.closed and (
+            next_range := next((span for span in damage.ranges if span.end_offset > offset), None)
+        ):
+            damaged = self._examined(next_range)
             if damaged is not None:
                 rest = await self._repair(damaged, peers, given_up if gives_up else None)
                 intact = {peer for peer, is_intact in self._unfit.items() if is_intact}
@@ -72,7 +74,7 @@ class ReplicaRepair:
                 elif rest is not None and not self.silent and not intact:  # a leader hands over first
                     lacked.add(rest)
                     with_unfit_copy.update(self._unfit)
-            offset = found.end_offset
+            offset = next_range.end_offset
         damage.unrepairable, self.with_unfit_copy = frozenset(lacked), with_unfit_copy
         if damage.lacks_state and not damage.ranges:
             first_offset, end_offset = self._writer.state_span()
@@ -193,8 +195,10 @@ class ReplicaRepair:
             return None
 
     def _anchor(self, offset: int) -> int:
-        """Where the histories are compared: at the first intact batch from `offset` on, or else at the last record. An
-        epoch cache that was rebuilt from the batches knows nothing of damaged ones.
+        """Returns where the histories are compared: at the first intact batch from `offset` on, or else at the last
+        record.
+
+        An epoch cache that was rebuilt from the batches knows nothing of damaged ones.
         """
         last = self._log.log_end_offset - 1
         while offset < last and (damaged := self._log.damage.at(offset)) is not None:
@@ -232,5 +236,5 @@ class ReplicaRepair:
 
 
 def brokers_named(brokers: set[BrokerId]) -> str:
-    """Such as "broker 2" or "brokers 2, 3"."""
+    """Returns a text such as "broker 2" or "brokers 2, 3"."""
     return f"broker{'s' * (len(brokers) > 1)} {', '.join(map(str, sorted(brokers)))}"

@@ -50,6 +50,9 @@ def serve_range(partition: Partition | None, request: FetchRangeRequest) -> Fetc
 
 
 def _read(log: PartitionLog, offset: Offset, end_offset: Offset) -> bytes:
-    """If no batch lies within these offsets, the next one shows why: it follows a gap, or reaches past their end."""
+    """Reads the batches between two offsets.
+
+    If no batch lies within these offsets, the next one shows why: it follows a gap, or reaches past their end.
+    """
     records = log.read(offset, max_bytes=RESPONSE_BYTES_MAX, end_offset=end_offset)
     return records or log.read(offset, max_bytes=0, end_offset=log.log_end_offset)

@@ -38,8 +38,10 @@ class Confirmations:
         return bool(self._waiting)
 
     def wanted_from(self, broker_id: BrokerId) -> int:
-        """The round that this follower must send back; 0 if it has sent the last. That somebody waits no longer
-        changes nothing: a follower that owes an answer does not count as in sync forever."""
+        """Returns the round that this follower must send back; 0 if it has sent the last.
+
+        That somebody waits no longer changes nothing: a follower that owes an answer does not count as in sync forever.
+        """
         return self._round if self._confirmed_rounds.get(broker_id, 0) < self._round else 0
 
     def begin(self, done: Done) -> None:
@@ -48,17 +50,19 @@ class Confirmations:
         self._waiting[done] = self._round
 
     def forget(self, done: Done) -> None:
-        """Call it when the request that began this round has stopped waiting."""
+        """Forgets the request that began a round, because it has stopped waiting."""
         self._waiting.pop(done, None)
 
     def follower_confirmed(self, broker_id: BrokerId, confirmed_round: int) -> None:
-        """A follower sent a round back."""
+        """Notes that a follower sent a round back."""
         if confirmed_round > self._confirmed_rounds.get(broker_id, 0):
             self._confirmed_rounds[broker_id] = min(confirmed_round, self._round)
 
     def settle(self, possible_successors: Iterable[BrokerId]) -> None:
         """Ends the rounds that all of these have sent back."""
-        reached = min((self._confirmed_rounds.get(each, 0) for each in possible_successors), default=self._round)
+        reached = min(
+            (self._confirmed_rounds.get(broker_id, 0) for broker_id in possible_successors), default=self._round
+        )
         ended = []
         for done, number in self._waiting.items():
             if number > reached:
@@ -69,7 +73,7 @@ class Confirmations:
             done(True)
 
     def end(self) -> None:
-        """The leadership is over."""
+        """Fails all waiting requests, because the leadership is over."""
         waiting, self._waiting = self._waiting, {}
         for done in waiting:
             done(False)

@@ -132,7 +132,7 @@ _DISCARD: Final = Discard()
 
 
 def decide(leader_epoch: LeaderEpoch, log: LocalLog, response: LeaderResponse) -> Action:
-    """What a follower in `leader_epoch` does with the leader's answer."""
+    """Decides what a follower in `leader_epoch` does with the leader's answer."""
     if response.leader_epoch != leader_epoch:
         return _DISCARD
     if response.error is ErrorCode.NONE:
@@ -205,7 +205,7 @@ class Standing:
 def judge_log_start(
     log: LocalLog, leaders_start: Offset, explanation: Explanation, now_ms: int, accepted_due_ms: int
 ) -> LogStart:
-    """Whether a follower may delete its records below the leader's log start.
+    """Decides whether a follower may delete its records below the leader's log start.
 
     It does not apply the topic's settings, which may have changed since. What was too old at a time that has passed is
     too old now. So its own clock can make it keep more, but never delete more.
@@ -255,7 +255,8 @@ def guard_cut(
 
 
 def is_earlier_topic(last_epoch: LeaderEpoch | None, first_leader_epoch: LeaderEpoch) -> bool:
-    """Whether a log with the name of a partition, but another topic id, can be that of a topic that was deleted.
+    """Returns whether a log with the name of a partition, but another topic id, can be that of a topic that was
+    deleted.
 
     A topic that is created again begins above the epochs of the deleted one (rule 1). So a log that has the partition's
     own epochs is the partition's own, and its topic id is wrong.

@@ -82,7 +82,7 @@ class IsrState:
         return cls(committed, partition_epoch, None, committed)
 
     def propose(self, proposal: IsrProposal) -> IsrState:
-        """The state with `proposal` in flight."""
+        """Returns the state with `proposal` in flight."""
         invariant(self.pending is None, "a second ISR change while one is in flight")
         invariant(proposal.partition_epoch == self.partition_epoch, "an ISR change from another partition epoch")
         grows = proposal.isr > self.committed
@@ -90,7 +90,7 @@ class IsrState:
         return IsrState(self.committed, self.partition_epoch, proposal, proposal.isr if grows else self.committed)
 
     def answered(self, proposal: IsrProposal, response: IsrResult) -> tuple[IsrState, Verdict]:
-        """The state after the controller's answer to `proposal`; void unless that is what is in flight."""
+        """Returns the state after the controller's answer to `proposal`; void unless that is what is in flight."""
         if self.pending is not proposal:
             return self, Verdict.IGNORED
         if response.error is ErrorCode.NONE:
@@ -109,5 +109,7 @@ class IsrState:
         return IsrState.settled(response.isr, response.partition_epoch), Verdict.COMMITTED
 
     def replaced(self, isr: Iterable[BrokerId], partition_epoch: PartitionEpoch) -> IsrState:
-        """The state after metadata: a newer partition epoch ends what was pending, an older one says nothing new."""
+        """Returns the state after metadata: a newer partition epoch ends what was pending, an older one says nothing
+        new.
+        """
         return IsrState.settled(isr, partition_epoch) if partition_epoch > self.partition_epoch else self

@@ -77,19 +77,20 @@ class FollowerProgress:
     silent: bool = False  # not heard from since it left the ISR
 
     def left_isr(self) -> None:
-        """Its disk may be full, or its broker gone: its last position is no reason to wait for it, nor to take
-        it back.
+        """Notes that the follower has left the ISR.
+
+        Its disk may be full, or its broker gone: its last position is no reason to wait for it, nor to take it back.
         """
         self.last_caught_up_ms = None
         self.target_ms = None
         self.silent = True
 
     def stands_at(self, leader_log_end_offset: Offset) -> bool:
-        """It is at the log end, and owes no answer."""
+        """Returns True if the follower is at the log end, and owes no answer."""
         return self.log_end_offset == leader_log_end_offset and not self.asked and not self.silent
 
     def caught_up(self, leader_log_end_offset: Offset, now_ms: int, lag_time_max_ms: int) -> bool:
-        """At the log end now, or within the allowed lag."""
+        """Returns True if the follower is at the log end now, or was within the allowed lag."""
         if self.stands_at(leader_log_end_offset):
             return True
         return self.last_caught_up_ms is not None and now_ms - self.last_caught_up_ms <= lag_time_max_ms
@@ -114,7 +115,10 @@ class LeaderState:
         now_ms: int,
         workers: Mapping[BrokerId, BrokerId] | None = None,
     ) -> None:
-        """`active_brokers`, neither fenced nor leaving, with their epochs, is shared and kept current by the owner.
+        """Creates the state.
+
+        `active_brokers` has the epochs of the brokers that are neither fenced nor leaving. It is shared, and the owner
+        keeps it current.
 
         `workers` has the replicas that are workers, each with its broker. It is needed only during a reassignment: at
         no other time are two replicas on one machine.
@@ -179,11 +183,11 @@ class LeaderState:
         return True
 
     def started(self, now_ms: int) -> Effects:
-        """Leadership begins: alone in the ISR, all it has is committed."""
+        """Begins the leadership. If the leader is alone in the ISR, all its records are committed."""
         return self._high_watermark_effects(now_ms)
 
     def appended(self, log_end_offset: Offset, now_ms: int) -> Effects:
-        """The leader appended: followers that were at the log end were in sync up to this moment."""
+        """Notes that the leader appended: followers that were at the log end were in sync up to this moment."""
         for follower in self.followers.values():
             if follower.stands_at(self.log_end_offset):
                 follower.last_caught_up_ms = now_ms
@@ -191,30 +195,34 @@ class LeaderState:
         return self._high_watermark_effects(now_ms)
 
     def flushed(self, now_ms: int) -> Effects:
-        """The owner has raised `unflushed_offset`, or set it to None."""
+        """Notes that the owner has raised `unflushed_offset`, or set it to None."""
         return self._high_watermark_effects(now_ms)
 
     def asked(self, now_ms: int) -> None:
-        """All followers are asked whether they still follow: those at the log end were in sync up to this moment."""
+        """Notes that all followers are asked whether they still follow: those at the log end were in sync up to this
+        moment.
+        """
         for follower in self.followers.values():
             if follower.stands_at(self.log_end_offset):
                 follower.last_caught_up_ms = now_ms
             follower.asked = True
 
     def nobody_asked(self) -> None:
-        """The leadership ended: no follower owes an answer."""
+        """Notes that the leadership ended: no follower owes an answer."""
         for follower in self.followers.values():
             follower.asked = False
 
     def confirmed(self, broker_id: BrokerId) -> None:
-        """A follower has answered all that it was asked."""
+        """Notes that a follower has answered all that it was asked."""
         if (follower := self.followers.get(broker_id)) is not None:
             follower.asked = False
 
     def follower_fetched(
         self, broker_id: BrokerId, broker_epoch: BrokerEpoch, fetch_offset: Offset, now_ms: int
     ) -> Effects:
-        """A replica holds this leader's log up to `fetch_offset`: epochs were checked and do not diverge there."""
+        """Notes that a replica holds this leader's log up to `fetch_offset`: epochs were checked and do not diverge
+        there.
+        """
         follower = self.followers[broker_id]
         if fetch_offset < follower.log_end_offset:
             follower.last_caught_up_ms = None  # it lost its log: nothing may wait for it, and it must join again
@@ -236,18 +244,18 @@ class LeaderState:
         return (*expansion, *self._high_watermark_effects(now_ms))
 
     def ticked(self, now_ms: int) -> Effects:
-        """Time went by: lagging followers leave the ISR, and refused ones are proposed again."""
+        """Proposes to remove lagging followers from the ISR, or to add refused ones again, as time passes."""
         change: Effects = self._maybe_shrink(now_ms) or self._maybe_expand_idle(now_ms)
         return (*change, *self._high_watermark_effects(now_ms))
 
     def brokers_changed(self, now_ms: int) -> Effects:
-        """A broker was fenced, unfenced or restarted: followers at the log end may be able to join now."""
+        """Notes that a broker was fenced, unfenced or restarted: followers at the log end may be able to join now."""
         return (*self._maybe_expand_idle(now_ms), *self._high_watermark_effects(now_ms))
 
     def alter_partition_answered(
         self, proposal: IsrProposal, response: IsrResult, now_ms: int
     ) -> tuple[Effects, Verdict]:
-        """The controller answered `proposal`."""
+        """Handles the controller's answer to `proposal`."""
         before = self.isr
         self.isr, verdict = before.answered(proposal, response)
         if verdict is Verdict.REVERTED:
@@ -268,7 +276,7 @@ class LeaderState:
         now_ms: int,
         workers: Mapping[BrokerId, BrokerId] | None = None,
     ) -> Effects:
-        """The partition as the controller has it now, in the same leader epoch.
+        """Adopts the state of the partition as the controller has it now, in the same leader epoch.
 
         The minimum goes with the ISR: it is raised when a reassignment has added a replica, and that one may be gone by
         then. By the old minimum the high watermark would pass what it holds, and it may be elected (rule 6).
@@ -286,7 +294,7 @@ class LeaderState:
         return self._after_isr_change(before, now_ms, is_new_minimum=min_isr != was_min_isr)
 
     def min_isr_changed(self, min_isr: int, now_ms: int) -> Effects:
-        """min.insync.replicas was altered."""
+        """Applies a new value of min.insync.replicas."""
         if min_isr == self.min_isr:
             return ()
         self.min_isr = min_isr
@@ -319,11 +327,13 @@ class LeaderState:
         return (HighWatermarkAdvanced(committed),)
 
     def _waits_for(self, follower: FollowerProgress, now_ms: int) -> bool:
-        """Not in the ISR yet, but so close that running ahead of it could keep it out for good."""
+        """Returns True if a follower outside the ISR is so close that running ahead of it could keep it out for good."""
         return follower.caught_up(self.log_end_offset, now_ms, self._lag_time_max_ms) and self._eligible(follower)
 
     def _eligible(self, follower: FollowerProgress) -> bool:
-        """Unfenced, not leaving, and fetching as the very incarnation that the metadata knows (KIP-841, KIP-903)."""
+        """Returns True if the follower is unfenced, is not leaving, and fetches with the broker epoch that the metadata
+        has (KIP-841, KIP-903).
+        """
         return (
             follower.broker_epoch is not None and self._active_brokers.get(follower.broker_id) == follower.broker_epoch
         )
@@ -341,7 +351,7 @@ class LeaderState:
         return not self.under_min_isr or follower.caught_up(self.log_end_offset, now_ms, self._lag_time_max_ms)
 
     def _maybe_expand(self, follower: FollowerProgress, now_ms: int) -> tuple[SendAlterPartition, ...]:
-        """For a follower that fetched just now."""
+        """Proposes to add a follower that fetched just now to the ISR, if it may join."""
         if self.isr.pending is not None or not self._may_join(follower, now_ms):
             return ()
         if self.has_log_start is not None and not self.has_log_start(follower.broker_id, now_ms):
@@ -349,7 +359,7 @@ class LeaderState:
         return self._propose(self.isr.committed | {follower.broker_id})
 
     def _maybe_expand_idle(self, now_ms: int) -> tuple[SendAlterPartition | AskFollowers, ...]:
-        """For followers that are armed at the log end and so will not fetch before the next append.
+        """Tries to add a follower to the ISR that waits at the log end, and so will not fetch before the next append.
 
         One that was silent since it left is asked first. Its broker may reach the controllers and not this one, or its
         log have failed: in the ISR it would hold up every write.

@@ -18,7 +18,10 @@ UNKNOWN_OFFSET: Final = Offset(-1)
 
 
 def check_order(log_start_offset: int, high_watermark: int, log_end_offset: int) -> None:
-    """:raises InvariantError: if the three do not stand in their order."""
+    """Checks that the high watermark lies between the start and the end of the log.
+
+    :raises InvariantError: if the three do not stand in their order.
+    """
     if not log_start_offset <= high_watermark <= log_end_offset:
         invariant(
             False,
@@ -27,5 +30,5 @@ def check_order(log_start_offset: int, high_watermark: int, log_end_offset: int)
 
 
 def follower_high_watermark(current: Offset, leaders: Offset, log_end_offset: Offset) -> Offset:
-    """What a follower takes for committed: the leader's word as far as its own log reaches, never less than before."""
+    """Returns a follower's high watermark: the leader's as far as its own log reaches, and never less than before."""
     return max(current, min(leaders, log_end_offset))

@@ -21,7 +21,8 @@ class Front(NamedTuple):
 
 
 def may_join(front: Front, removed_below: int) -> bool:
-    """True if the front needs no tombstone or marker that the rest may lack, because it was below `removed_below`.
+    """Returns True if the front needs no tombstone or marker that the rest may lack, because it was below
+    `removed_below`.
 
     That both are compacted past a marker is not enough: a batch of a committed transaction, or an empty one, stays on
     each replica for as long as that replica needs it, and the marker with it.

@@ -36,7 +36,7 @@ class ReplicationQuota:
         self._bytes_per_second = max(1, bytes_per_second)
 
     def record(self, size_bytes: int, *, in_sync: bool) -> None:
-        """These bytes of a throttled partition were copied."""
+        """Counts bytes of a throttled partition that were copied."""
         self._pay()
         owed_bytes = self._owed_bytes + size_bytes
         if in_sync:
@@ -44,7 +44,7 @@ class ReplicationQuota:
         self._owed_bytes = owed_bytes
 
     def pause_ms(self) -> int:
-        """How long a replica that is not in sync has to wait; 0: not at all."""
+        """Returns how long a replica that is not in sync has to wait; 0: not at all."""
         self._pay()
         owed_ms = self._owed_bytes * 1000 / self._bytes_per_second
         return 0 if owed_ms <= BURST_MS else round(owed_ms)

@@ -32,7 +32,7 @@ class CommandKind(Protocol[T]):
     """How one kind of command is built, and what its answer means."""
 
     def build(self, replicas: Sequence[T], broker_epoch: BrokerEpoch) -> tuple[Command, list[object]]:
-        """A command for those that still need one, without a request id; and what to pass to `answered`."""
+        """Returns a command for those that still need one, without a request id; and what to pass to `answered`."""
 
     def answered(self, asked: list[object], response: CommandResponse) -> list[T]:
         """Applies the answer; returns those that must ask again."""
@@ -70,7 +70,7 @@ class CommandSender(Generic[T]):
                     retry_ms = min(retry_ms * 2, _RETRY_MS_MAX)
 
     async def _send_some(self) -> bool:
-        """One command; False if some of it must be asked again, after a pause."""
+        """Sends one command. Returns False if a part of it must be sent again after a pause."""
         replicas = list(self._wanted)[:_REPLICAS_MAX]
         for replica in replicas:
             del self._wanted[replica]
@@ -97,7 +97,7 @@ class CommandSender(Generic[T]):
         return not again
 
     async def _submit_until_answered(self, command: Command, broker_epoch: BrokerEpoch) -> CommandResponse | None:
-        """The answer; None once this broker has registered again, which makes every attempt void (KIP-903)."""
+        """Returns the answer; None once this broker has registered again, which makes every attempt void (KIP-903)."""
         retry_ms = _RETRY_MS
         while True:
             response = await self._submit(command)

@@ -79,7 +79,7 @@ class ReplicaFetcher:
         self._mark(partition.key)
 
     def unfollow(self, partition: Partition) -> None:
-        """No longer copies it."""
+        """Stops copying a partition."""
         if self._session.partitions.pop(partition.key, None) is not None:
             self._mark(partition.key)
 
@@ -100,7 +100,10 @@ class ReplicaFetcher:
         self._mark(key)
 
     def quota_changed(self) -> None:
-        """Throttled partitions need not wait for as long as the old rate demanded."""
+        """Asks again for the throttled partitions.
+
+        Throttled partitions need not wait for as long as the old rate demanded.
+        """
         for key in tuple(self._session.throttled):
             self._ask_again(key)
 
@@ -136,7 +139,7 @@ class ReplicaFetcher:
         )
 
     async def _fetch(self) -> None:
-        """One stream, until it breaks.
+        """Fetches over one stream until it breaks.
 
         :raises NetworkError: always, at the end.
         """

@@ -45,7 +45,7 @@ class Fetchers:
         self._waiting: dict[Partition, None] = {}  # for a fetcher to be made
 
     def follow(self, partition: Partition) -> None:
-        """The partition has a new leader or epoch, or started over."""
+        """Starts fetching a partition that has a new leader or epoch, or has started over."""
         if self._followed.get(partition) != partition.leader_id:
             self.unfollow(partition)
         if partition.leader_id is None:
@@ -58,18 +58,18 @@ class Fetchers:
             self._followed[partition] = partition.leader_id
 
     def unfollow(self, partition: Partition) -> None:
-        """This broker leads it, holds it no longer, or knows of no leader."""
+        """Stops fetching a partition, because this broker leads it, no longer holds it, or knows of no leader."""
         self._waiting.pop(partition, None)
         leader_id = self._followed.pop(partition, None)
         if leader_id is not None:
             self._fetchers[leader_id].unfollow(partition)
 
     def unconnected_leaders(self) -> list[BrokerId]:
-        """The leaders to which no stream is open."""
+        """Returns the leaders to which no stream is open."""
         return [leader_id for leader_id, fetcher in self._fetchers.items() if not fetcher.is_connected]
 
     def quota_changed(self) -> None:
-        """Partitions that wait because of the quota ask again."""
+        """Makes the partitions that wait because of the quota ask again."""
         for fetcher in self._fetchers.values():
             fetcher.quota_changed()
 

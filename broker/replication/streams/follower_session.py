@@ -50,7 +50,7 @@ class FollowerSession:
     def __init__(
         self, broker_id: BrokerId, leader_id: BrokerId, random: Random, quota: ReplicationQuota | None = None
     ) -> None:
-        """`quota` is shared by the sessions with all leaders."""
+        """Creates the session. `quota` is shared by the sessions with all leaders."""
         self._broker_id = broker_id
         self._leader_id = leader_id
         self._random = random
@@ -61,8 +61,10 @@ class FollowerSession:
     def request(
         self, broker_epoch: BrokerEpoch, keys: Iterable[PartitionKey], credit_bytes: int = 0
     ) -> ReplicaFetchRequest:
-        """A request with the current positions of these partitions; it withdraws the ones no longer followed here, and
-        those that wait for space or for their guard: a leader whose ISR is small would take them back into it.
+        """Returns a request with the current positions of these partitions.
+
+        It withdraws the ones no longer followed here, and those that wait for space or for their guard: a leader whose
+        ISR is small would take them back into it.
         """
         request = ReplicaFetchRequest(broker_id=self._broker_id, broker_epoch=broker_epoch, credit_bytes=credit_bytes)
         for key in keys:

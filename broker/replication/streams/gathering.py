@@ -37,7 +37,7 @@ class Gathering:
         self._due_ms: int | None = None  # None until the wait begins
 
     def sent(self, leaders: Iterable[LeaderReplica], size_bytes: int, now_ms: int) -> None:
-        """A message has gone out, with records of these partitions."""
+        """Notes that a message has gone out, with records of these partitions."""
         before, total, most = self._last, 0, 0
         self._last = {}
         if size_bytes >= BYTES_MIN:
@@ -50,11 +50,13 @@ class Gathering:
         self._sent_ms, self._wait_ms, self._due_ms = now_ms, 0, None
 
     def answered(self, now_ms: int) -> None:
-        """The follower has answered for all of them."""
+        """Notes that the follower has answered for all partitions of the message."""
         self._wait_ms = min(ROUND_TRIPS_MAX * (now_ms - self._sent_ms), WAIT_MS_MAX)
 
     def left_ms(self, ready: Iterable[PartitionKey], now_ms: int) -> int:
-        """How long the next message should still wait, if these partitions have something to send; 0: not at all."""
+        """Returns how long the next message should still wait, if these partitions have something to send; 0: not at
+        all.
+        """
         if not self._awaited or not self._wait_ms or any(key not in self._last for key in ready):
             return 0
         arrived = sum(leader.produced_batches - produced for leader, produced in self._last.values())

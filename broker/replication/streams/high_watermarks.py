@@ -25,7 +25,10 @@ RESPONSE_SECONDS_MAX: Final = 5.0
 async def ask_leaders(
     image: MetadataImage, wanted: Iterable[TopicPartition], network: NodeNetwork
 ) -> dict[TopicPartition, Offset]:
-    """The high watermarks. A partition is left out if its leader does not answer, or does not know that it leads."""
+    """Asks the leaders for their high watermarks.
+
+    A partition is left out if its leader does not answer, or does not know that it leads.
+    """
     by_leader: dict[BrokerId, list[TopicPartition]] = defaultdict(list)
     for name in wanted:
         topic = image.topics.get(name.topic)
@@ -40,7 +43,7 @@ async def ask_leaders(
 async def _ask(
     image: MetadataImage, leader: BrokerId, names: list[TopicPartition], network: NodeNetwork
 ) -> dict[TopicPartition, Offset]:
-    """Empty if it does not answer."""
+    """Asks one leader for its high watermarks. The result is empty if it does not answer."""
     broker = image.brokers.get(leader)
     endpoint = None if broker is None else broker.endpoint_for_brokers
     if endpoint is None:

@@ -50,7 +50,7 @@ class IsrChanges:
         clock: Clock,
         metadata_end_offset: Callable[[], int],
     ) -> None:
-        """`metadata_end_offset` tells up to where this broker has applied the metadata log."""
+        """Sets up the changes. `metadata_end_offset` tells up to where this broker has applied the metadata log."""
         self._broker_id = broker_id
         self._partitions = partitions
         self._clock = clock

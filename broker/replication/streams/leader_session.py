@@ -123,7 +123,7 @@ class LeaderSession:
         high_watermark_delay_ms: int = HIGH_WATERMARK_DELAY_MS,
         quota: ReplicationQuota | None = None,
     ) -> None:
-        """`quota` is shared by the sessions of all followers."""
+        """Creates the session. `quota` is shared by the sessions of all followers."""
         self.broker_id: Final = broker_id
         self.broker_epoch: Final = broker_epoch
         self._partitions = partitions
@@ -153,8 +153,9 @@ class LeaderSession:
     # --- what comes in ---------------------------------------------------------------------------------------
 
     def accepts(self, request: ReplicaFetchRequest) -> bool:
-        """False if the follower names far more partitions than there are. They would be kept, and looked at with all
-        new metadata.
+        """Returns False if the follower names far more partitions than there are.
+
+        They would be kept, and looked at with all new metadata.
         """
         ahead = len(self._ahead) + len(request.positions)
         return ahead <= len(self._partitions) + AHEAD_POSITIONS_MAX
@@ -237,13 +238,16 @@ class LeaderSession:
             self.high_watermark_ready(key)
 
     def _owes_a_response(self, key: PartitionKey, leader: LeaderReplica) -> bool:
-        """The follower was not sent the latest confirmation round yet; once is enough until the next tick."""
+        """Returns True if the follower was not sent the latest confirmation round yet.
+
+        Once is enough until the next tick.
+        """
         wanted = leader.wanted_from(self.broker_id)
         return wanted > 0 and (leader.leader_epoch, wanted) > self._offered.get(key, (-1, 0))
 
     @staticmethod
     def _leader_for(partition: Partition, position: Position) -> LeaderReplica | None:
-        """The leadership of the position's epoch, if this broker has it now (rule 11)."""
+        """Returns the leadership of the position's epoch, if this broker has it now (rule 11)."""
         if partition.failure is not None or partition.leader_epoch != position.leader_epoch:
             return None
         return partition.leader
@@ -272,7 +276,7 @@ class LeaderSession:
             self._wake()
 
     def close(self) -> None:
-        """The stream is gone."""
+        """Forgets all positions, because the stream is gone."""
         for key in tuple(self._positions):
             self._forget(key)
 
@@ -311,7 +315,7 @@ class LeaderSession:
     # --- what goes out ---------------------------------------------------------------------------------------
 
     def time_passed(self) -> None:
-        """A delay that `wake_later` was called with is over."""
+        """Continues after a delay that was passed to `wake_later`."""
         self._end_rest()
         left_ms = self._lazy_due_ms - self._clock.monotonic_ms()
         if self._lazy and left_ms <= 0:
@@ -323,7 +327,7 @@ class LeaderSession:
             self._wake()
 
     def release_lazy(self) -> None:
-        """The delay is over: sends high watermarks without records."""
+        """Sends high watermarks without records, now that their delay is over."""
         for key in self._lazy:
             self._ready[key] = None
             self._disarm(key)
@@ -332,7 +336,7 @@ class LeaderSession:
             self._wake()
 
     def next_response(self) -> bytes | None:
-        """The next `ReplicaFetchResponse`, encoded; None if there is none, no credit is left, or it must wait."""
+        """Returns the next `ReplicaFetchResponse`, encoded; None if there is none, no credit is left, or it must wait."""
         if not self._ready or self._credit_bytes <= 0:
             return None
         now_ms = self._clock.monotonic_ms()
@@ -379,17 +383,22 @@ class LeaderSession:
         if not response.partition_count:
             return None
         self._credit_bytes -= sent_bytes
-        self._gathering.sent([each.leader for each in with_records if each.leader is not None], sent_bytes, now_ms)
+        self._gathering.sent(
+            [replica.leader for replica in with_records if replica.leader is not None], sent_bytes, now_ms
+        )
         if sent_bytes <= SMALL_BYTES and not self._ready:
             # Logs that are flushed first are answered late, and each at its own time.
-            self._unanswered = {each.key for each in with_records if not each.log.owes_flush}
+            self._unanswered = {replica.key for replica in with_records if not replica.log.owes_flush}
             self._response_due_ms = now_ms + RESPONSE_MS_MAX
         return response.to_bytes()
 
     # --- throttled partitions --------------------------------------------------------------------------------
 
     def _allowed_bytes(self, partition: Partition, position: Position, max_bytes: int) -> int:
-        """How much of `max_bytes` this replica may get now. One that is in sync, or is about to be, gets everything."""
+        """Returns how much of `max_bytes` this replica may get now.
+
+        One that is in sync, or is about to be, gets everything.
+        """
         leader = partition.leader
         if leader is None or not (position.throttled or partition.throttled_as_leader):
             return max_bytes
@@ -438,7 +447,7 @@ class LeaderSession:
     # --- the response ----------------------------------------------------------------------------------------
 
     def _must_wait(self, now_ms: int) -> bool:
-        """For the follower's answer to the last message, or for more batches."""
+        """Returns True if the next message must wait for the follower's answer to the last one, or for more batches."""
         if self._unanswered:
             left_ms = self._response_due_ms - now_ms
         elif left_ms := self._gathering.left_ms(self._ready, now_ms):
@@ -458,21 +467,21 @@ class LeaderSession:
         if partition.log.log_start_offset:
             _fill_log_start(data, partition)
         data.high_watermark = partition.high_watermark if leader is None else leader.state.high_watermark
-        found: ErrorCode | EpochEndOffset | None = self._refusal(partition, position)
-        if found is None and partition.history is not None and partition.history.may_be_tiered:
-            found = _skip_history(data, partition, position)
-        found = found or _error_or_divergence(partition, position, self.broker_id)
-        if isinstance(found, ErrorCode):
-            data.error_code = found
+        obstacle: ErrorCode | EpochEndOffset | None = self._refusal(partition, position)
+        if obstacle is None and partition.history is not None and partition.history.may_be_tiered:
+            obstacle = _skip_history(data, partition, position)
+        obstacle = obstacle or _error_or_divergence(partition, position, self.broker_id)
+        if isinstance(obstacle, ErrorCode):
+            data.error_code = obstacle
             return b""
-        if found is not None and _is_damaged_at(partition, found.end_offset):
+        if obstacle is not None and _is_damaged_at(partition, obstacle.end_offset):
             # Where an epoch ends may be a guess there, and the follower may have the only intact copy (rule 39). It
             # could not copy anything before the repair anyway.
             data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             return b""
-        if found is not None:
-            data.diverging_epoch.CopyFrom(found)
-            data.gap_end_offset = first_batch_offset(partition.log, Offset(found.end_offset))
+        if obstacle is not None:
+            data.diverging_epoch.CopyFrom(obstacle)
+            data.gap_end_offset = first_batch_offset(partition.log, Offset(obstacle.end_offset))
             return b""
         if position.is_recopying:
             partition.compaction.answer_recopy(data, self.broker_id, position.fetch_offset)
@@ -523,7 +532,7 @@ def _fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
 
 
 def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Position) -> ErrorCode | None:
-    """Has a follower that must start over do so where the bucket ends (KIP-1023).
+    """Tells a follower that must start over to do so where the bucket ends (KIP-1023).
 
     It gets the producers' state from this leader, so that this works while the bucket is down.
     """
@@ -547,13 +556,15 @@ def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Po
 
 
 def _is_damaged_at(partition: Partition, offset: int) -> bool:
-    return any(each.first_offset <= offset < each.end_offset for each in partition.log.damage.ranges)
+    return any(damaged.first_offset <= offset < damaged.end_offset for damaged in partition.log.damage.ranges)
 
 
 def _error_or_divergence(
     partition: Partition, position: Position, broker_id: BrokerId
 ) -> ErrorCode | EpochEndOffset | None:
-    """What keeps this position from being served: out of range, or a history that is not the leader's (KIP-320)."""
+    """Returns what keeps this position from being served: out of range, or a history that is not the leader's
+    (KIP-320).
+    """
     log = partition.log
     if position.fetch_offset < log.log_start_offset:
         return ErrorCode.OFFSET_OUT_OF_RANGE
@@ -576,8 +587,10 @@ def _error_or_divergence(
 
 
 def _may_have_parted(partition: Partition, position: Position, broker_id: BrokerId) -> bool:
-    """True where the logs may have gone apart in what is deleted here, and nobody has looked in this leader epoch: the
-    follower's last epoch is older than all that are known. What it has may never have been committed.
+    """Returns True if the logs may have diverged in the part that is deleted here, and nobody has looked in this leader
+    epoch.
+
+    The follower's last epoch is then older than all that are known. What it has may never have been committed.
     """
     earliest, leader = partition.log.epoch_cache.earliest_epoch, partition.leader
     follower = None if leader is None else leader.state.followers.get(broker_id)

@@ -33,17 +33,17 @@ class LostLeaders:
         self._changed = asyncio.Event()
 
     def lost(self, broker_id: BrokerId) -> None:
-        """The stream to this leader has broken."""
+        """Notes that the stream to this leader has broken."""
         self._lost_ms[broker_id] = self._clock.monotonic_ms()
         self.look_again()
 
     def reached(self, broker_id: BrokerId) -> None:
-        """There is a stream to this leader, so it is alive."""
+        """Notes that there is a stream to this leader, so it is alive."""
         if self._lost_ms.pop(broker_id, None) is not None:
             self.look_again()
 
     def look_again(self) -> None:
-        """Something has changed, such as the metadata: those who wait see whether it concerns them."""
+        """Wakes the waiters, so that they can check whether a change, such as new metadata, concerns them."""
         self._changed.set()
         self._changed = asyncio.Event()
 
@@ -61,7 +61,7 @@ class LostLeaders:
         return True
 
     def recent(self) -> dict[BrokerId, int]:
-        """The leaders that are worth waiting for, and for how many ms."""
+        """Returns the leaders that are worth waiting for, and for how many ms."""
         if not self._lost_ms:
             return {}
         now_ms = self._clock.monotonic_ms()

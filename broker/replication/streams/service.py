@@ -50,7 +50,7 @@ class ServerStream(Protocol):
     """The leader's end of one stream."""
 
     async def read(self) -> ReplicaFetchRequest | None:
-        """The next message; None once the follower is gone."""
+        """Returns the next message; None once the follower is gone."""
 
     async def write(self, response: bytes, /) -> None:
         """Returns once the transport has taken the message, an encoded `ReplicaFetchResponse`."""
@@ -86,7 +86,7 @@ class _OpenStream:
             self.session.time_passed()
 
     def end(self, error: ErrorCode) -> None:
-        """The sender stops after it has sent this error."""
+        """Makes the sender stop after it has sent this error."""
         self.ended = error
         self.wake()
 
@@ -118,7 +118,10 @@ class ReplicationStreams:
         high_watermark_delay_ms: int,
         quota: ReplicationQuota | None = None,
     ) -> None:
-        """`registered_epoch` is a broker's epoch as the metadata has it; None if it knows no such broker yet."""
+        """Starts without any stream.
+
+        `registered_epoch` is a broker's epoch as the metadata has it; None if it knows no such broker yet.
+        """
         self._partitions = partitions
         self._clock = clock
         self._registered_epoch = registered_epoch
@@ -219,7 +222,7 @@ class ReplicationStreams:
                 session.metadata_changed()
 
     def close(self) -> None:
-        """This broker stops leading anything."""
+        """Ends all streams, because this broker stops leading anything."""
         for open_stream in tuple(self._open.values()):
             open_stream.end(ErrorCode.NONE)
 
@@ -230,7 +233,7 @@ def _refusal(error: ErrorCode) -> bytes:
 
 async def _until_first_ends(*work: Awaitable[None]) -> None:
     """Runs both until one ends, then stops the other; raises what the one raised."""
-    tasks = [asyncio.ensure_future(each) for each in work]
+    tasks = [asyncio.ensure_future(awaitable) for awaitable in work]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -265,13 +268,16 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         partition_of: PartitionOf = lambda topic, partition: None,
         has_controller_contact: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`partition_of` returns this broker's replica of a partition, or None."""
+        """Creates the servicer. `partition_of` returns this broker's replica of a partition, or None."""
         self._has_controller_contact = has_controller_contact
         self._streams = streams
         self._partition_of = partition_of
 
     def add_to(self, server: grpc.aio.Server) -> None:
-        """Like the generated function, except that `Replicate` writes responses that are already encoded."""
+        """Adds the service to a server.
+
+        Unlike with the generated function, `Replicate` writes responses that are already encoded.
+        """
         service = DESCRIPTOR.services_by_name["Replication"].full_name
         replicate: Any = grpc.stream_stream_rpc_method_handler(self.Replicate, ReplicaFetchRequest.FromString)
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, {"Replicate": replicate}),))

@@ -39,7 +39,10 @@ class ReplicaTransport(Protocol):
     def open(self, endpoint: Endpoint) -> ReplicaStream: ...
 
     async def fetch_range(self, endpoint: Endpoint, request: FetchRangeRequest) -> FetchRangeResponse:
-        """:raises NetworkError: there was no answer in time."""
+        """Fetches a range of records from another replica.
+
+        :raises NetworkError: there was no answer in time.
+        """
 
 
 class _GrpcReplicaStream:

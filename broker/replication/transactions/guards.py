@@ -80,7 +80,7 @@ class TransactionGuards:
         return len(self._standing)
 
     def ask(self, writer: TransactionWriter, first_sequence: int) -> TransactionGuard:
-        """The guard for one more question, unless it `is_verified` already. Call `answered` after the answer.
+        """Returns the guard for one more question, unless it `is_verified` already. Call `answered` after the answer.
 
         :raises InvalidProducerEpochError: a newer epoch of the producer has asked.
         """
@@ -99,7 +99,7 @@ class TransactionGuards:
         return guard
 
     def answered(self, guard: TransactionGuard, *, is_verified: bool) -> None:
-        """The coordinator has answered a question, or will not."""
+        """Notes that the coordinator has answered a question, or will not answer it."""
         guard.asked -= 1
         if is_verified:
             guard.is_verified = True
@@ -110,12 +110,12 @@ class TransactionGuards:
         return self._standing.get(guard.writer.producer_id) is guard
 
     def coordinator_epoch(self, producer_id: ProducerId) -> LeaderEpoch:
-        """The coordinator epoch of the producer's last marker in this partition; -1 if none is known."""
+        """Returns the coordinator epoch of the producer's last marker in this partition; -1 if none is known."""
         known = self._log.producer_states.get(producer_id)
         return LeaderEpoch(-1 if known is None else known.coordinator_epoch)
 
     def is_joined(self, producer_id: ProducerId, producer_epoch: ProducerEpoch) -> bool:
-        """True if this producer may write in its transaction without another question."""
+        """Returns True if this producer may write in its transaction without another question."""
         if self._log.open_transaction(producer_id) == producer_epoch:
             return True
         if self._added.get(producer_id) == producer_epoch:
@@ -124,7 +124,7 @@ class TransactionGuards:
         return guard is not None and guard.is_verified and guard.writer.producer_epoch == producer_epoch
 
     def added(self, added: AddedPartition) -> None:
-        """The coordinator says that the partition belongs to a transaction. Ignored if that may have ended since."""
+        """Notes that the coordinator has added the partition to a transaction. Ignored if that may have ended since."""
         producer_id, known = added.producer_id, self._log.producer_states.get(added.producer_id)
         if known is None or known.epoch != added.producer_epoch or known.transaction_start is not None:
             return
@@ -176,7 +176,7 @@ class TransactionGuards:
             )
 
     def batch_appended(self, producer_id: int) -> None:
-        """From now on the log shows the open transaction."""
+        """Forgets the producer's guard, because the log now shows the open transaction."""
         if self._standing:
             self._standing.pop(ProducerId(producer_id), None)
         if self._added:
@@ -195,7 +195,9 @@ class TransactionGuards:
                 del self._marked[next(iter(self._marked))]
             states = self._log.producer_states
             if len(self._marked) > 2 * len(states) + _MARKED_SPARE:  # `added` ignores producers that the log forgot
-                self._marked = {each: last for each, last in self._marked.items() if states.get(each) is not None}
+                self._marked = {
+                    marked_id: last for marked_id, last in self._marked.items() if states.get(marked_id) is not None
+                }
         guard = self._standing.get(marker.producer_id)
         if guard is None:
             return
@@ -205,11 +207,11 @@ class TransactionGuards:
 
 
 def transaction_ended(transaction: ProducerTransaction) -> KafkaError:
-    """The error for a batch whose transaction ended before it could be appended."""
+    """Returns the error for a batch whose transaction ended before it could be appended."""
     ended = "the transaction has ended in this partition"
     return TransactionAbortableError(ended) if transaction.knows_abortable else InvalidTxnStateError(ended)
 
 
 def _is_behind(sequence: int, other: int) -> bool:
-    """True if `sequence` comes after `other`. Sequences wrap around to 0 after 2**31 - 1."""
+    """Returns True if `sequence` comes after `other`. Sequences wrap around to 0 after 2**31 - 1."""
     return 0 < (sequence - other) & _SEQUENCE_MASK < _HALF

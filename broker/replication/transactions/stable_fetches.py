@@ -36,7 +36,7 @@ class StableFetches:
     def advance(
         self, high_watermark: Offset, last_stable_offset: Offset, uncommitted: Iterable[CommittedBatch]
     ) -> None:
-        """The high watermark has advanced, past the first of these batches."""
+        """Notes that the high watermark has advanced, past the first of these batches."""
         hidden = self._hidden
         for batch in uncommitted:
             if batch[0] > high_watermark:

@@ -27,7 +27,9 @@ class ProducerTransaction(NamedTuple):
     knows_abortable: bool = True  # the client understands TRANSACTION_ABORTABLE; others get INVALID_TXN_STATE
 
     def produce_error(self, error: ErrorCode) -> ErrorCode:
-        """What a producer is told if the coordinator answers with `error`: its version must understand how to go on."""
+        """Returns what a producer is told if the coordinator answers with `error`: its version must understand how to
+        go on.
+        """
         if error is ErrorCode.INVALID_TXN_STATE:
             return ErrorCode.TRANSACTION_ABORTABLE if self.knows_abortable else error
         if error is ErrorCode.PRODUCER_FENCED:
@@ -46,7 +48,7 @@ class TransactionWriter(NamedTuple):
 
 
 def writer_of(batches: Iterable[Buffer], transaction: ProducerTransaction) -> TransactionWriter | None:
-    """The producer of the transactional batches among these; None if there are none.
+    """Returns the producer of the transactional batches among these; None if there are none.
 
     :raises InvalidProducerIdMappingError: there are several, but a transaction has one.
     """
@@ -94,7 +96,7 @@ class TransactionVerifier(Protocol):
     """Asks the coordinator of the transactional id, on whichever broker it is."""
 
     async def check(self, question: VerificationRequest) -> Sequence[ErrorCode]:
-        """One error for each partition: NONE if it belongs to the transaction. Never raises.
+        """Returns one error for each partition: NONE if it belongs to the transaction. Never raises.
 
         INVALID_TXN_STATE: the partition does not belong to it, or no transaction is open. INVALID_PRODUCER_EPOCH: a
         newer producer has taken over. INVALID_PRODUCER_ID_MAPPING: the id has another producer id.

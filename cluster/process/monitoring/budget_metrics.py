@@ -11,10 +11,12 @@ from .metrics import Family, Sample, counter, gauge, label
 
 def budget_families(budgets: Sequence[Budget[Any]]) -> Iterator[Family]:
     """Users are not among the labels, because clients could invent any number of them. The log names them."""
-    named = [(each, label("buffer", each.name)) for each in budgets]
-    used = (Sample(each.total, name) for each, name in named)
+    named = [(budget, label("buffer", budget.name)) for budget in budgets]
+    used = (Sample(budget.total, name) for budget, name in named)
     yield gauge("klamm_client_buffer_used", "What clients hold of a buffer, in bytes or as a number.", *used)
-    limits = (Sample(each.limit, name) for each, name in named)
+    limits = (Sample(budget.limit, name) for budget, name in named)
     yield gauge("klamm_client_buffer_limit", "The limit of a buffer for all clients together.", *limits)
-    actions = (Sample(each.actions[act], f"{name},{label('action', act)}") for each, name in named for act in ACTIONS)
+    actions = (
+        Sample(budget.actions[act], f"{name},{label('action', act)}") for budget, name in named for act in ACTIONS
+    )
     yield counter("klamm_client_limit_actions_total", "How often clients were paused, refused or closed.", *actions)

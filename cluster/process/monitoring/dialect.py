@@ -32,7 +32,7 @@ _CONFLUENTS: Final = {
 
 
 def translated(families: Iterable[Family], dialect: str) -> Iterator[Family]:
-    """The same metrics under the names of a dialect."""
+    """Yields the same metrics under the names of a dialect."""
     if dialect == PROMETHEUS:
         yield from families
         return

@@ -44,7 +44,7 @@ class Monitored(Protocol):
     """The source of a node's metrics and readiness. Both methods may be called before the node has started."""
 
     def metrics(self) -> Iterable[Family]:
-        """All metrics. The event loop runs other tasks while it iterates."""
+        """Returns all metrics. The event loop runs other tasks while it iterates."""
 
     def not_ready(self) -> str | None:
         """Returns the reason why the node cannot serve clients, or None."""
@@ -124,17 +124,17 @@ class HttpListener:
 
     def _admit(self, connection: _Connection) -> None:
         if len(self._connections) >= CONNECTIONS_MAX:
-            counts = Counter(each.host for each in (*self._connections, connection))
-            evicted = max(self._connections, key=lambda each: (counts[each.host], not each.has_asked))
+            counts = Counter(other.host for other in (*self._connections, connection))
+            evicted = max(self._connections, key=lambda other: (counts[other.host], not other.has_asked))
             self._connections.remove(evicted)
             if not evicted.deadline.expired():
                 evicted.deadline.reschedule(0)
         self._connections.append(connection)
 
     def _is_misdirected(self, head: str) -> bool:
-        """True if a web site may have pointed its name at this machine, to read the pages (DNS rebinding)."""
-        found = _HOST_HEADER.search(head)
-        return found is not None and self._loopback_name is not None and is_foreign_host(found[1], self._loopback_name)
+        """Returns True if a web site may have pointed its name at this machine, to read the pages (DNS rebinding)."""
+        match = _HOST_HEADER.search(head)
+        return match is not None and self._loopback_name is not None and is_foreign_host(match[1], self._loopback_name)
 
     async def _respond(self, head: str, writer: asyncio.StreamWriter) -> None:
         method, _, rest = head.partition("\r\n")[0].partition(" ")
@@ -176,7 +176,10 @@ class HttpListener:
 
 
 def is_foreign_host(host: str, *own_names: str) -> bool:
-    """True if a web site can own this name from a Host header, which has no port. `own_names` are in lower case."""
+    """Returns True if a web site can own this name from a Host header, which has no port.
+
+    `own_names` are in lower case.
+    """
     return host.lower() not in own_names and not _LOCAL_HOST.fullmatch(host.lower())
 
 

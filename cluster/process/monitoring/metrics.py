@@ -49,13 +49,13 @@ class Family(NamedTuple):
 
 
 def gauge(name: str, documentation: str, *samples: Sample | int | float) -> Family:
-    """A gauge with samples that are known already. A number has no labels."""
-    return Family(name, Kind.GAUGE, documentation, [_sample(each) for each in samples])
+    """Returns a gauge with samples that are known already. A number has no labels."""
+    return Family(name, Kind.GAUGE, documentation, [_sample(sample) for sample in samples])
 
 
 def counter(name: str, documentation: str, *samples: Sample | int | float) -> Family:
-    """A counter with samples that are known already. A number has no labels."""
-    return Family(name, Kind.COUNTER, documentation, [_sample(each) for each in samples])
+    """Returns a counter with samples that are known already. A number has no labels."""
+    return Family(name, Kind.COUNTER, documentation, [_sample(sample) for sample in samples])
 
 
 def _sample(given: Sample | int | float) -> Sample:
@@ -63,12 +63,12 @@ def _sample(given: Sample | int | float) -> Sample:
 
 
 def label(name: str, value: object) -> str:
-    """The text of one label. Separate several of them by commas."""
+    """Returns the text of one label. Separate several of them by commas."""
     return f'{name}="{str(value).translate(_ESCAPES)}"'
 
 
 def text_of(family: Family) -> Iterator[str]:
-    """The lines of one family, in pieces of at most about 10 KB. A family without samples has none."""
+    """Yields the lines of one family, in pieces of at most about 10 KB. A family without samples has none."""
     header = f"# HELP {family.name} {family.documentation}\n# TYPE {family.name} {family.kind.value}\n"
     lines = [header]
     for value, labels, suffix in family.samples:
@@ -100,7 +100,7 @@ class Histogram:
         return sum(self._counts)
 
     def samples(self, labels: str) -> Iterator[Sample]:
-        """The samples of a family of kind HISTOGRAM. `labels` must not be empty."""
+        """Yields the samples of a family of kind HISTOGRAM. `labels` must not be empty."""
         *limited, count = accumulate(self._counts)
         for limit, below in zip(BUCKETS_S, limited, strict=True):
             yield Sample(below, f'{labels},le="{limit}"', "_bucket")
@@ -109,12 +109,15 @@ class Histogram:
         yield Sample(count, labels, "_count")
 
     def quantiles_ms(self, wanted: Sequence[float]) -> list[float]:
-        """About these quantiles of all durations, in milliseconds, as far as the buckets tell. 0 without any."""
+        """Estimates these quantiles of all durations from the buckets, in milliseconds. 0 without any."""
         *_, count = below = [*accumulate(self._counts)]
         return [1000 * self._duration_at(rank * count, below) for rank in wanted]
 
     def _duration_at(self, position: float, below: Sequence[int]) -> float:
-        """Within a bucket, durations count as evenly spread, as in Prometheus' histogram_quantile."""
+        """Estimates the duration at a position among all durations.
+
+        Within a bucket, durations count as evenly spread, as in Prometheus' histogram_quantile.
+        """
         place = bisect_left(below, position)
         if not below[-1] or place >= len(BUCKETS_S):
             # The last limit. With a constant index, the code of mypyc 2.5 raises a NameError.

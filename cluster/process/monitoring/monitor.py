@@ -34,7 +34,10 @@ class Monitor:
         """Where it listens, or empty."""
 
     async def start(self) -> None:
-        """:raises HttpListenerError: it cannot listen at the address in the configuration file"""
+        """Starts the HTTP listener, if one is configured.
+
+        :raises HttpListenerError: it cannot listen at the address in the configuration file
+        """
         if self._config.listen is None:
             return
         try:
@@ -67,7 +70,7 @@ class ProcessMetrics:
         self._idle = 1.0
 
     def idle(self) -> float:
-        """The share of time in which the event loop has waited since the last call, from 0 to 1.
+        """Returns the share of time in which the event loop has waited since the last call, from 0 to 1.
 
         Calls within a second of each other return the same.
         """
@@ -110,7 +113,7 @@ class ProcessMetrics:
 
 
 def _disk_bytes() -> tuple[int, int] | None:
-    """Read and written bytes, or None where the system does not tell."""
+    """Returns the numbers of bytes read and written, or None if the system does not report them."""
     import psutil
 
     read_counters = getattr(psutil.Process(), "io_counters", None)  # macOS has none

@@ -12,7 +12,10 @@ from .metrics import Family, Sample, counter, gauge, label
 
 
 def problem_families(role: str, problems: Problems) -> Iterator[Family]:
-    """`role` is "broker" or "controller". Every kind has a sample, even 0, or `increase` would miss the first."""
+    """Yields the metrics about a node's problems.
+
+    `role` is "broker" or "controller". Every kind has a sample, even 0, or `increase` would miss the first.
+    """
     counts = Counter(problem.kind for problem in problems.current())
     kinds = {kind: label("kind", kind_name(kind)) for kind in ProblemKind.values() if kind}
     yield gauge(
