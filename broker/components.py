@@ -220,7 +220,8 @@ class BrokerComponents:
         self.peer_watch = PeerWatch(self._config.node_id, self.image, partitions.unconnected_leaders, probe)
 
     def _build_metadata(self, file_system: FileSystem) -> None:
-        config, log_dirs = self._config, self._log_dirs
+        config = self._config
+        log_dirs = self._log_dirs
         folders = [manager.folder for manager in log_dirs.working]
         self.metadata_store = MetadataStore(file_system, *folders)
         log_dirs.on_failure += (self.metadata_store.leave_out, lambda _: self.lifecycle.send_heartbeat())
@@ -255,7 +256,8 @@ class BrokerComponents:
         )
 
     def _build_coordinators(self) -> None:
-        config, commands = self._config, self._commands
+        config = self._config
+        commands = self._commands
         self._producer_ids = ProducerIds(
             config.node_id, lambda: self.lifecycle.broker_epoch, self._controller, config.network.timeout_factor
         )
@@ -313,7 +315,9 @@ class BrokerComponents:
     def _build_client_services(
         self, make_service: Callable[..., BrokerService], make_records: Callable[..., RecordsService]
     ) -> None:
-        config, commands, producer_ids = self._config, self._commands, self._producer_ids
+        config = self._config
+        commands = self._commands
+        producer_ids = self._producer_ids
         memory = GrpcMemory(self.replica_manager.large_responses)
         has_logins = any(listener.security.sasl is not None for listener in config.grpc_listeners)
         self.connections = ConnectionWatch(config.grpc_limits, memory, has_logins=has_logins)
@@ -390,7 +394,8 @@ class BrokerComponents:
         return GrpcServices(service, records, logins)
 
     def _build_metrics(self) -> None:
-        config, context = self._config, self.kafka_context
+        config = self._config
+        context = self.kafka_context
         self.metrics = BrokerMetrics(
             lifecycle=self.lifecycle,
             partitions=self.replica_manager.partitions,
@@ -409,7 +414,9 @@ class BrokerComponents:
 
     def _budgets(self) -> list[Budget[Any]]:
         """Returns the limits on what clients can make this broker hold (docs/security/memory.md)."""
-        context, grpc, watch = self.kafka_context, self.service.memory, self.connections
+        context = self.kafka_context
+        grpc = self.service.memory
+        watch = self.connections
         budgets: list[Budget[Any]] = [grpc.responses, grpc.large.budget, grpc.calls, grpc.requests, grpc.unprepared]
         budgets += watch.arriving, watch.places, self.share_manager.sessions
         budgets += context.fetch_sessions.budget, context.share_sessions.budget
@@ -439,7 +446,8 @@ class BrokerComponents:
             self._on_replicas(len(self._log_dirs.logs))
 
     def _report_missing_bucket(self, image: MetadataImage) -> None:
-        problems, self._configs_seen = self.replica_manager.partitions.problems, image.configs
+        problems = self.replica_manager.partitions.problems
+        self._configs_seen = image.configs
         if needs_bucket(image.configs.values()):
             message = "The broker has no bucket, but other nodes or tiered topics do. Set remote.log.storage.url."
             problems.report("", NONE_ID, ProblemKind.BUCKET_UNAVAILABLE, message)

@@ -472,7 +472,8 @@ def _batch_size_remarks(topic_defaults: Mapping[str, str]) -> tuple[str, ...]:
 
 def _check_bucket(values: ConfigValues) -> None:
     """Checks the settings of the bucket. Kafka's switch need not be set, and must not contradict the URL."""
-    switch, has_url = key_of(ClusterWideConfig, "has_bucket"), values[key_of(BucketConfig, "url")] is not None
+    switch = key_of(ClusterWideConfig, "has_bucket")
+    has_url = values[key_of(BucketConfig, "url")] is not None
     if values.is_given(switch) and values[switch] != has_url:
         raise KafkaConfigurationError(
             f"{SYSTEM_ENABLE}=false contradicts remote.log.storage.url; remove one of them"

@@ -44,8 +44,9 @@ def _forgotten_ports(listeners: Sequence[ListenerConfig], protocols: str) -> Ite
     for listener in listeners if protected else ():
         if listener.name in DEFAULT_LISTENERS and listener.name not in named and not listener.listen.is_loopback:
             yield (
-                f"clients must log in at {', '.join(protected)}, but whoever reaches {listener.name}://{listener.listen} need "
-                f"not; add {listener.name}:SASL_SSL to {PROTOCOL_MAP}, or {listener.name}:PLAINTEXT if it is meant to be open"
+                f"clients must log in at {', '.join(protected)}, but whoever reaches "
+                f"{listener.name}://{listener.listen} need not; add {listener.name}:SASL_SSL to {PROTOCOL_MAP}, "
+                f"or {listener.name}:PLAINTEXT if it is meant to be open"
             )
 
 

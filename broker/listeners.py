@@ -401,7 +401,8 @@ def _unused(properties: Mapping[str, str], protocols: Mapping[str, str]) -> Iter
 
 
 def _security(name: str, protocol: str, properties: Mapping[str, str], special: Mapping[str, str]) -> ListenerSecurity:
-    has_tls, has_sasl = _has_tls(protocol), _has_sasl(protocol)
+    has_tls = _has_tls(protocol)
+    has_sasl = _has_sasl(protocol)
     general = {key: value for key, value in properties.items() if key in _OF_ONE_LISTENER.keys}
     if has_sasl:
         general.pop(CLIENT_AUTH.name, None)  # as in Kafka: those who log in need a certificate only if it says so here
@@ -409,7 +410,9 @@ def _security(name: str, protocol: str, properties: Mapping[str, str], special: 
     own = {
         key: value for key, value in special.items() if not key.startswith(tuple(f"{m.lower()}." for m in MECHANISMS))
     }
-    tls, sasl, closed = None, None, list[str]()
+    tls = None
+    sasl = None
+    closed = list[str]()
     try:
         values = _OF_ONE_LISTENER.resolve(general | own)
         try:

@@ -296,7 +296,8 @@ class BrokerServer:
         components = self.components
         if components.lifecycle.state is not BrokerState.RUNNING:
             return f"the broker's state is: {components.lifecycle.state.value}"
-        image, broker_id = components.metadata.image, self._config.node_id
+        image = components.metadata.image
+        broker_id = self._config.node_id
         if not image.is_active(broker_id):
             return "the controllers have fenced the broker"
         if components.cut_off.is_cut_off():
@@ -407,7 +408,8 @@ class BrokerServer:
 
     async def _join_cluster(self) -> None:
         """Registers, then waits until this broker has applied the metadata with its own registration (rule 20)."""
-        config, components = self._config, self.components
+        config = self._config
+        components = self.components
         endpoints = {
             listener.name: _endpoint(listener.advertised or listener.listen, self._grpc.ports[listener.name])
             for listener in config.grpc_listeners
@@ -464,7 +466,8 @@ class BrokerServer:
         await self._publish_file_settings()
 
     async def _publish_file_settings(self) -> None:
-        config, components = self._config, self.components
+        config = self._config
+        components = self.components
         own = FileSettings(
             config.node_id,
             config.cluster_wide,

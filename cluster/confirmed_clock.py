@@ -90,17 +90,20 @@ class ConfirmedClock:
         self._skew_max_ms = verdict.skew_max_ms
         made_ms = self._exchange.receive(stamp, verdict.skew_max_ms)
         if verdict.is_split:
-            self._is_split, self._confirmed_until_ms = True, self.monotonic_ms()
+            self._is_split = True
+            self._confirmed_until_ms = self.monotonic_ms()
         elif verdict.HasField("majority_wall_ms") and made_ms is not None:
             self._confirm(verdict.majority_wall_ms - made_ms)
 
     def _confirm(self, majority_base_ms: int) -> None:
-        self._majority_base_ms, self._is_split = majority_base_ms, False
+        self._majority_base_ms = majority_base_ms
+        self._is_split = False
         self._confirmed_until_ms = self.monotonic_ms() + CONFIRMATION_MS
 
     def _look(self) -> tuple[int, int]:
         """Returns the machine's wall and monotonic time, and notes whether the former has jumped."""
-        wall_ms, now_ms = self._clock.wall_ms(), self.monotonic_ms()
+        wall_ms = self._clock.wall_ms()
+        now_ms = self.monotonic_ms()
         before_ms, self._base_ms = self._base_ms, wall_ms - now_ms
         if abs(self._base_ms - before_ms) > self._skew_max_ms:
             self._settled_at_ms = now_ms + self._settle_ms
@@ -121,7 +124,7 @@ def own_wall_ms(clock: Clock) -> int:
 
 
 def earliest_wall_ms(clock: Clock) -> int:
-    """Returns the time by which to decide that something is due: the machine's or the majority's, whichever is earlier."""
+    """Returns the time by which to decide that something is due: the earlier of the machine's and the majority's."""
     ahead_ms = clock.offset_ms if isinstance(clock, ConfirmedClock) else None
     return clock.wall_ms() - max(0, ahead_ms or 0)
 

@@ -12,7 +12,8 @@ from .topic_config import DEAD_LETTER_ENABLE, topic_name_error
 
 def dead_letter_problem(settings: GroupSettings, image: MetadataImage) -> str | None:
     """Returns what the user must fix, or None if the group has no dead-letter topic, or a usable or creatable one."""
-    name, prefix = settings.errors_deadletterqueue_topic_name, settings.errors_deadletterqueue_topic_name_prefix
+    name = settings.errors_deadletterqueue_topic_name
+    prefix = settings.errors_deadletterqueue_topic_name_prefix
     if not name:
         return None
     if problem := topic_name_error(name):

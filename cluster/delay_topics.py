@@ -40,7 +40,8 @@ def route_of(image: MetadataImage, name: str) -> Route:
     :raises InvalidTopicError: there is none; the message says what to do.
     """
     target = target_name(name)
-    topic, ladder = image.topics.get(target), target + LADDER_SUFFIX
+    topic = image.topics.get(target)
+    ladder = target + LADDER_SUFFIX
     if is_internal_topic(target) or target_of(image, target) is not None:
         raise InvalidTopicError(f"The topic {target!r} cannot have delayed records")
     if topic is None or image.topic_overrides(name).get(BINDING) != str(topic.topic_id):

@@ -341,7 +341,8 @@ def limit_error(overrides: Mapping[str, str], changed: Collection[str], broker: 
     Only the `changed` keys are checked. Values that cannot be read are left to the controllers.
     """
     for name in sorted(LIMITS.keys() & overrides.keys() & set(changed)):
-        value, (low, high) = _value(name, overrides, broker), LIMITS[name]
+        value = _value(name, overrides, broker)
+        low, high = LIMITS[name]
         if low is not None and value < low.of(broker):
             return f"{name} must be at least {low.of(broker)}, which is the brokers' {low.name}"
         if high is not None and value > high.of(broker):

@@ -228,7 +228,8 @@ class PartitionImage:
 
         :raises InvariantError: it breaks one.
         """
-        replicas, isr = set(self.replicas), set(self.isr)
+        replicas = set(self.replicas)
+        isr = set(self.isr)
         problem = None
         if not replicas or len(replicas) != len(self.replicas):
             problem = "replicas repeat or are none"

@@ -30,7 +30,8 @@ def following(record: RemoteLogRecord) -> RemoteLogRecord:
 def starting_at(record: RemoteLogRecord, start_offset: int) -> RemoteLogRecord:
     """Returns the next record, in which the offsets below `start_offset` are deleted."""
     after = following(record)
-    after.start_offset, after.end_offset = max(record.start_offset, start_offset), max(record.end_offset, start_offset)
+    after.start_offset = max(record.start_offset, start_offset)
+    after.end_offset = max(record.end_offset, start_offset)
     del after.newest[: sum(segment.blocks[-1].end_offset <= start_offset for segment in record.newest)]
     if not after.newest:
         after.size_bytes = 0
@@ -47,7 +48,8 @@ def tiering_error(
     name: str, before: Mapping[str, str], after: Mapping[str, str], defaults: Mapping[str, str]
 ) -> str | None:
     """Returns a message for the user if a topic's own settings must not change like this, otherwise None."""
-    config, was_on = TopicConfig.resolve(after, defaults), TopicConfig.resolve(before).remote_storage_enable
+    config = TopicConfig.resolve(after, defaults)
+    was_on = TopicConfig.resolve(before).remote_storage_enable
     if not config.remote_storage_enable:
         if was_on and not config.remote_log_delete_on_disable:
             return (

@@ -519,7 +519,7 @@ class TopicConfig:
         return RECORD_BATCH_BYTES_MAX if asks_for_more else DECOMPRESSED_BYTES_MAX
 
     def effective_min_insync_replicas(self, replication_factor: int) -> int:
-        """Returns min.insync.replicas for a partition with this many replicas; never more than there are, as in Kafka."""
+        """Returns min.insync.replicas for a partition with this many replicas, and at most that many, as in Kafka."""
         if self.min_insync_replicas is None:
             return 2 if replication_factor >= 3 else 1
         return max(1, min(self.min_insync_replicas, replication_factor))
@@ -531,7 +531,8 @@ def _resolve(overrides: tuple[tuple[str, str], ...], cluster_defaults: tuple[tup
 
     The result is cached: every decision about a partition asks for it, and topics have few different settings.
     """
-    topic, cluster = dict(overrides), dict(cluster_defaults)
+    topic = dict(overrides)
+    cluster = dict(cluster_defaults)
     values = {key.name.replace(".", "_"): _resolved(key, topic, cluster) for key in _DEFINITIONS}
     if values["remote_storage_enable"] and "cleanup.policy" not in topic:  # a new default must not compact its history
         values["cleanup_policy"] = str(values["cleanup_policy"]).removeprefix("compact").lstrip(",")

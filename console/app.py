@@ -201,7 +201,8 @@ def _welcome(request: Request, visit: Visit, page: str) -> Response:
 
 
 async def _log_in(request: Request, visitors: Visitors) -> Response:
-    error, status = "", 200
+    error = ""
+    status = 200
     if request.method == "POST" and visitors.with_login:
         if _is_cross_origin(request):  # the other site would log the browser in as a user of its choice
             raise HTTPException(403, "This login form is from another site. Open the console, and log in there.")
@@ -211,7 +212,8 @@ async def _log_in(request: Request, visitors: Visitors) -> Response:
             visit = await visitors.log_in(user, password, request.client.host if request.client else "")
             return _welcome(request, visit, quote(request.query_params.get("next", "/")))
         except TooManyLoginsError as refused:
-            error, status = str(refused), 429
+            error = str(refused)
+            status = 429
         except (KafkaError, ValueError) as refused:
             error = str(refused)
     return render(request, "login.html", status, with_login=visitors.with_login, error=error)

@@ -45,7 +45,9 @@ def with_login(settings: RegistrySettings, user: str, password: str) -> Registry
     """Replaces every kind of login by a visitor's. No password is sent over a network without TLS."""
     advice = ""
     if not all(map(is_private, parse_urls(settings.url))):
-        user, password, advice = "", "", "the console sends yours only to a URL that begins with https://"
+        user = ""
+        password = ""
+        advice = "the console sends yours only to a URL that begins with https://"
     return replace(
         settings, user=user, password=password, token="", certificate_file=None, key_file=None, login_advice=advice
     )

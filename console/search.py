@@ -164,7 +164,8 @@ async def _seek(
 ) -> bool:
     """Moves to the start of the search. Returns True if any partition has records before that position."""
     starts = await consumer.beginning_offsets(partitions)
-    by_time, has_skipped = {}, False
+    by_time = {}
+    has_skipped = False
     if query.start == "time":
         by_time = await consumer.offsets_for_times(dict.fromkeys(partitions, query.at))
     for partition in partitions:

@@ -31,7 +31,8 @@ class TopicSettings(NamedTuple):
 
 
 def topic_settings(entries: Sequence[ConfigEntry]) -> TopicSettings:
-    parts, common = TopicSettings([], [], [], []), _COMMON_IF_TIERED if may_be_tiered(entries) else _COMMON
+    parts = TopicSettings([], [], [], [])
+    common = _COMMON_IF_TIERED if may_be_tiered(entries) else _COMMON
     for entry in sorted(entries, key=lambda entry: (entry.source != "TOPIC", entry.name)):
         if entry.source != "DEFAULT":
             parts.changed.append(entry)

@@ -86,7 +86,8 @@ def latest_versions(client: RegistryClient, names: Iterable[str]) -> dict[str, L
 def describe_subject(client: RegistryClient, name: str, version: int | None) -> Subject:
     """Describes a subject at one version, by default the latest."""
     path = path_of("subjects", name, "versions")
-    versions, live = _numbers(client.get(path, deleted=True)), _numbers(client.find(path) or ())
+    versions = _numbers(client.get(path, deleted=True))
+    live = _numbers(client.find(path) or ())
     shown = get_version(client, name, version or (live or versions)[-1])
     ids = _numbers(client.find(path + path_of(shown.version, "referencedby")) or ())
     referrers, has_all = _places_of_all(client, ids, name)
@@ -120,7 +121,8 @@ def places_of(client: RegistryClient, schema_id: SchemaId, subject: str | None) 
 
 def _places_of_all(client: RegistryClient, ids: Sequence[int], subject: str) -> tuple[list[Place], bool]:
     places: list[Place] = []
-    has_all, until_s = True, time.monotonic() + DETAILS_S_MAX
+    has_all = True
+    until_s = time.monotonic() + DETAILS_S_MAX
     for schema_id in ids:
         if time.monotonic() > until_s:
             return sorted(places), False

@@ -38,7 +38,8 @@ class Offsets:
 
         They include markers, and records that compaction has removed.
         """
-        starts, ends = self._sum(topic, EARLIEST), self._sum(topic, LATEST)
+        starts = self._sum(topic, EARLIEST)
+        ends = self._sum(topic, LATEST)
         return None if starts is None or ends is None else max(0, ends - starts)
 
     def _sum(self, topic: TopicInfo, time: int) -> int | None:

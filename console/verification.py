@@ -35,7 +35,10 @@ class Verifier:
         """
         if self.is_running:
             raise ValueError(f"the replicas of {self.topic} are being compared; wait until that is done")
-        self.topic, self.progress, self.result, self.error = topic, Progress(0.0, 0, 0), None, ""
+        self.topic = topic
+        self.progress = Progress(0.0, 0, 0)
+        self.result = None
+        self.error = ""
         self._task = asyncio.create_task(self._run(topic), name="verify-topic")
 
     async def stop(self) -> None:

@@ -105,7 +105,8 @@ def _ask_others(config: Path | None, quorum_id: str) -> None:
     if NODE_ID.name in properties and (VOTERS.name in properties or BOOTSTRAP.name in properties):
         values = _values(properties, NODE_ID, VOTERS, *keys_of(NodeNetworkConfig))
         given = view(ControllerConfig, values)
-        node_id, voters = given.node_id, given.voters
+        node_id = given.node_id
+        voters = given.voters
         network = node_network(values, NodeRole.CONTROLLER, node_id)  # without it, no other controller would answer
         if asyncio.run(check_is_new(node_id, voters, quorum_id, network)):
             return
@@ -122,7 +123,8 @@ def _folder_and_quorum(given: argparse.Namespace) -> tuple[Path, str]:
     quorum_id: str | None = given.quorum_id
     if folder is None or quorum_id is None:
         in_file = view(ControllerConfig, _values(_properties(given.config), METADATA_LOG_DIR, QUORUM_ID))
-        folder, quorum_id = folder or in_file.metadata_log_dir, quorum_id or in_file.quorum_id
+        folder = folder or in_file.metadata_log_dir
+        quorum_id = quorum_id or in_file.quorum_id
     return folder, quorum_id
 
 

@@ -110,7 +110,8 @@ class RecoveryNotices:
         self._reported = Recovery()
 
     def image_changed(self, image: MetadataImage) -> None:
-        recovery, reported = image.recovery, self._reported
+        recovery = image.recovery
+        reported = self._reported
         if recovery is not reported:
             for topic in reported.unset_topics - recovery.unset_topics:
                 self._problems.clear(topic, NONE_ID, ProblemKind.SETTINGS_LOST)

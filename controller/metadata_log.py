@@ -90,7 +90,8 @@ class MetadataLog:
         first = offset - self._start_offset
         if first >= len(self._records):
             return None
-        last, taken = first, 0
+        last = first
+        taken = 0
         while last < len(self._records) and (last == first or taken + len(self._records[last]) <= bytes_max):
             taken += len(self._records[last])
             last += 1
@@ -115,7 +116,8 @@ class MetadataLog:
         if len(self._records) <= self._records_max and self._bytes <= self._bytes_max:
             return
         # Drop half of it, so that the cost of moving the list is spread over many appends.
-        drop, left = 0, self._bytes
+        drop = 0
+        left = self._bytes
         while drop < len(self._records) and (
             len(self._records) - drop > self._records_max // 2 or left > self._bytes_max // 2
         ):

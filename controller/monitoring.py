@@ -47,7 +47,8 @@ class ControllerMetrics:
         self._machine = machine
         self._unclean_elections = 0
         self._rate = 0.0
-        self._measured_s, self._measured_index = time.monotonic(), 0
+        self._measured_s = time.monotonic()
+        self._measured_index = 0
 
     def elected_uncleanly(self, partitions: int) -> None:
         """Counts them, if this is the active controller."""
@@ -92,8 +93,11 @@ class ControllerMetrics:
             1000 * sum(latencies) / len(latencies) if leads and latencies else 0.0,
         )
         yield gauge(f"{_RAFT}append_records_rate", "Entries that a leader adds per second.", appended if leads else 0.0)
-        yield gauge(f"{_RAFT}fetch_records_rate", "Entries that a follower gets per second.", appended * (not leads))
-        sent, received = self._transport.sent, self._transport.received
+        yield gauge(
+            f"{_RAFT}fetch_records_rate", "Entries that a follower gets per second.", 0.0 if leads else appended
+        )
+        sent = self._transport.sent
+        received = self._transport.received
         yield counter(f"{_CHANNEL}request_total", "Messages to other controllers.", sent.messages)
         yield counter(f"{_CHANNEL}response_total", "Messages from other controllers.", received.messages)
         yield counter(f"{_CHANNEL}outgoing_byte_total", "Bytes to other controllers.", sent.size_bytes)
@@ -112,10 +116,12 @@ class ControllerMetrics:
 
     def _append_rate(self) -> float:
         """Entries per second since the last call, but over at least a second."""
-        now_s, index = time.monotonic(), self._raft.last_index
+        now_s = time.monotonic()
+        index = self._raft.last_index
         if now_s - self._measured_s >= _PERIOD_S:
             self._rate = max(0, index - self._measured_index) / (now_s - self._measured_s)
-            self._measured_s, self._measured_index = now_s, index
+            self._measured_s = now_s
+            self._measured_index = index
         return self._rate
 
     def _cluster(self) -> Iterator[Family]:

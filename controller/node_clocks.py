@@ -79,7 +79,8 @@ class NodeClocks:
             peer = self._peers[node] = _Peer(self._clock)
         peer.heard_ms = self._clock.monotonic_ms()
         if (made_ms := peer.exchange.receive(stamp, self._skew_max_ms)) is not None:
-            peer.base_ms, peer.measured_ms = stamp.wall_ms - made_ms, peer.heard_ms
+            peer.base_ms = stamp.wall_ms - made_ms
+            peer.measured_ms = peer.heard_ms
 
     def stamp(self, role: Role, node_id: int) -> ClockStamp:
         """Returns the stamp for a message to this node."""
@@ -101,7 +102,8 @@ class NodeClocks:
 
     def _bases(self, now_ms: int) -> dict[Node, int]:
         """Returns the clocks that are known: the brokers' first, and this controller's last."""
-        since_ms, workers = now_ms - READING_MS_MAX, self._image().workers
+        since_ms = now_ms - READING_MS_MAX
+        workers = self._image().workers
         self._peers = {node: peer for node, peer in self._peers.items() if peer.heard_ms >= since_ms}
         bases = {
             node: peer.base_ms

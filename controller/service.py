@@ -218,7 +218,8 @@ class ControllerService(ControllerServicer):
     def _node(self, voter: Voter, active_id: NodeId | None) -> QuorumNode:
         node_id = voter.node_id
         leads = self._raft.role is RaftRole.LEADER
-        log_end_index, lag = NONE_ID, NONE_ID
+        log_end_index = NONE_ID
+        lag = NONE_ID
         if node_id == self._node_id:
             log_end_index = self._raft.last_index
             if leads:
@@ -226,7 +227,8 @@ class ControllerService(ControllerServicer):
         elif leads:
             known = self._raft.lag_of(node_id)
             if known is not None:
-                log_end_index, lag = self._raft.last_index - known, known
+                log_end_index = self._raft.last_index - known
+                lag = known
         heard_ms, caught_up_ms = self._raft.times_of(node_id)
         return QuorumNode(
             controller_id=node_id,

@@ -203,7 +203,8 @@ class SessionDriver:
         self.full_brokers = self.full_brokers - {heartbeat.broker_id}
         if self._proposer is not None:
             logger.info("broker_stream_broken broker=%d broker_epoch=%d", heartbeat.broker_id, heartbeat.broker_epoch)
-            broker_id, broker_epoch = BrokerId(heartbeat.broker_id), BrokerEpoch(heartbeat.broker_epoch)
+            broker_id = BrokerId(heartbeat.broker_id)
+            broker_epoch = BrokerEpoch(heartbeat.broker_epoch)
             self._sessions.stream_broken(broker_id, broker_epoch, self._clock.monotonic_ms())
             self._act()
             self._act_after(self._crash_grace_ms + 1)
@@ -319,7 +320,8 @@ class SessionDriver:
 
 
 def _command(proposal: Proposal) -> Command:
-    broker_id, broker_epoch = proposal.broker_id, proposal.broker_epoch
+    broker_id = proposal.broker_id
+    broker_epoch = proposal.broker_epoch
     command = Command(request_id=uuid.uuid4().bytes)
     if isinstance(proposal, ProposeFence):
         command.fence_brokers.brokers.add(broker_id=broker_id, broker_epoch=broker_epoch)

@@ -321,7 +321,7 @@ class BrokerSessions:
 
 
 def _caught_up(broker: BrokerRegistration, session: _Session) -> bool:
-    """Returns True if the broker has replayed the record of its own registration, whose offset is its epoch (rule 20)."""
+    """Returns True if the broker has replayed its own registration record, whose offset is its epoch (rule 20)."""
     return session.metadata_end_offset is not None and session.metadata_end_offset > broker.broker_epoch
 
 

@@ -77,7 +77,8 @@ class Budget(Generic[Holder]):
         if amount:
             holders = self._holders.setdefault(user, {})
             change = amount - holders.get(holder, 0)
-            self._user_of[holder], holders[holder] = user, amount
+            self._user_of[holder] = user
+            holders[holder] = amount
             self._held[user] = self._held.get(user, 0) + change
             self.total += change
 

@@ -144,11 +144,14 @@ class Exchange:
         return message
 
     async def send(self, message: Message) -> None:
-        connection, body, user = self.connection, message.get("body", b""), self._user()
+        connection = self.connection
+        body = message.get("body", b"")
+        user = self._user()
         if len(body) <= PIECE_BYTES and not connection.is_closed:
             await self._send(message)
             return
-        responses, connection.read_at = connection.limits.responses, time.monotonic()
+        responses = connection.limits.responses
+        connection.read_at = time.monotonic()
         responses.set(connection, user, min(len(body), responses.limit // 4))  # any one response may be sent
         responses.shed()
         try:

@@ -53,7 +53,8 @@ class LoginRateLimit:
         while self._failures and self._failures[0].time_s <= attempt.time_s - WINDOW_S:
             self._failures.popleft()
         if attempt.time_s >= self._refusals_end_s:
-            self._refusals, self._refusals_end_s = Counter(), attempt.time_s + WINDOW_S
+            self._refusals = Counter()
+            self._refusals_end_s = attempt.time_s + WINDOW_S
         who = attempt.user, attempt.address
         if self._is_known(attempt) and self._refusals[who] < REFUSALS_PER_USER_MAX:
             return False

@@ -66,7 +66,7 @@ class NodeNetwork:
         return self.socket_dir is not None or self.certificates is not None
 
     def impostors(self, role: NodeRole) -> str | None:
-        """Returns who can pose as a node at the port of this role, such as "whoever reaches"; None if only nodes can."""
+        """Returns who can pose as a node at this role's port, such as "whoever reaches"; None if only nodes can."""
         protection = self.protections.get(role)
         if self.is_closed or (protection is not None and protection.token):
             return None

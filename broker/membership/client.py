@@ -352,7 +352,8 @@ class ControllerClient:
         current = self._active  # not None if it was only suspected
         if current is not None and current.controller_epoch >= discovered.controller_epoch:
             return
-        self._active, self._behind = discovered, None
+        self._active = discovered
+        self._behind = None
         self._epoch_seen = max(self._epoch_seen, discovered.controller_epoch)
         logger.info(
             "controller_found controller=%d epoch=%d address=%s",

@@ -76,7 +76,8 @@ class ConfigChanges:
             return await forward(command)  # they refuse it
         if names_dead_letter_topic(command):
             image = _with_dead_letter_settings(command, image)
-        times_named, time_slice = Counter(map(_identity, resources)), TimeSlice()
+        times_named = Counter(map(_identity, resources))
+        time_slice = TimeSlice()
         own: dict[tuple[int, str], _Outcome] = {}
         for resource in resources:  # the controllers also refuse what is named twice
             if times_named[_identity(resource)] == 1 and (outcome := await self._decide(command, resource, image)):
@@ -103,7 +104,8 @@ class ConfigChanges:
         return self._group_error(resource, image) if kind == CONFIG_RESOURCE_GROUP else None
 
     def _group_error(self, resource: AlterConfigsResource, image: MetadataImage) -> _Outcome | None:
-        altered, defaults = _altered(resource, image), self.describer.group_defaults(image)
+        altered = _altered(resource, image)
+        defaults = self.describer.group_defaults(image)
         changed = {config.name for config in resource.configs}
         problem = limit_error(altered, changed, defaults)
         if problem is None and DEAD_LETTER_TOPIC in changed:
@@ -129,7 +131,8 @@ class ConfigChanges:
         return (self.describer.definition.knows(name) or name in KAFKA_BROKER_SETTINGS) and not is_dynamic(name)
 
     def _key_error(self, resource: AlterConfigsResource, config: AlterableConfig, image: MetadataImage) -> str | None:
-        name, (listener, general) = config.name, split_key(config.name)
+        name = config.name
+        listener, general = split_key(config.name)
         if config.operation != ALTER_CONFIG_SET:
             return f"{name} can only be set as a whole, or deleted"
         if _PLACEHOLDER.search(config.value):
@@ -146,7 +149,8 @@ class ConfigChanges:
 
     async def _values_error(self, resource: AlterConfigsResource, given: set[str], image: MetadataImage) -> str | None:
         """Tries the values that would apply. For the cluster and for other brokers, this one's file must stand in."""
-        stored, altered = image.configs.get(_identity(resource), {}), _altered(resource, image)
+        stored = image.configs.get(_identity(resource), {})
+        altered = _altered(resource, image)
         changed = {name for name in given | (stored.keys() - altered.keys()) if is_dynamic(name)}
         if not changed:
             return None

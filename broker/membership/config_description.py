@@ -188,10 +188,12 @@ class ConfigDescriber:
         elif name == SYSTEM_ENABLE:  # a bucket's URL turns it on
             value = image.file_settings().get(name, value)
         elif value is None and (number := self._state_topic_default(image, name)) is not None:
-            value, type_name = number, "int"
+            value = number
+            type_name = "int"
         synonyms = synonyms or [ConfigSynonym(name, value, ConfigSource.DEFAULT)]
         if key.is_sensitive:
-            value, synonyms = None, [replace(synonym, value=None) for synonym in synonyms]
+            value = None
+            synonyms = [replace(synonym, value=None) for synonym in synonyms]
         described = described_by(name, synonyms, type_name, key.documentation, read_only=not is_dynamic(name))
         return replace(described, value=value, is_sensitive=key.is_sensitive)
 

@@ -100,12 +100,14 @@ class CutOffWatch:
             contact = await self._ask_others() if self._is_silent() else Contact.IN_TOUCH
             seems_cut_off = contact is not Contact.IN_TOUCH and self._is_silent()
             # It takes two looks, because controllers that come back are found by one broker after the other.
-            is_cut_off, seemed_cut_off = seems_cut_off and seemed_cut_off, seems_cut_off
+            is_cut_off = seems_cut_off and seemed_cut_off
+            seemed_cut_off = seems_cut_off
             now_s = asyncio.get_running_loop().time()
             self._alone_since_s = min(self._alone_since_s, now_s) if contact is Contact.ALONE else math.inf
             may_be_last = now_s - self._alone_since_s >= ALONE_S
             if (is_cut_off, may_be_last) != (self._was_cut_off, self._may_be_last):
-                self._was_cut_off, self._may_be_last = is_cut_off, may_be_last
+                self._was_cut_off = is_cut_off
+                self._may_be_last = may_be_last
                 message = "broker_cut_off broker=%d now=%s refuses_clients=%s"
                 logger.warning(message, self._broker_id, is_cut_off, self.refuses_clients())
                 on_change()

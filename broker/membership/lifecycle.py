@@ -352,7 +352,8 @@ class BrokerLifecycle:
             )
             self._fill_heartbeat(heartbeat, is_first)
             await call.write(heartbeat)
-            reported, is_first = problems, False
+            reported = problems
+            is_first = False
             self.last_heartbeat = SentHeartbeat(epoch, sent_ms, self._interval_ms)
             try:
                 async with asyncio.timeout(self._interval_ms / 1000):

@@ -220,7 +220,8 @@ class MetadataFollower:
             self._publish(building, batch.tenure_id)
 
     def _publish(self, image: MetadataImage, tenure_id: int) -> None:
-        self._replayed, self._position = image, position_of(image, tenure_id)
+        self._replayed = image
+        self._position = position_of(image, tenure_id)
         seen = self._client.seen
         if seen.end_offset < (image.recovery.offset if seen.logs_are_ahead else image.end_offset):
             self._client.seen = position_of(image, tenure_id)

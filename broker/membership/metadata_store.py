@@ -66,7 +66,8 @@ class MetadataStore:
         """Notes a new image and its position. Call this before the broker acts on the image."""
         before = self._image
         settings_offset = self._position.settings_offset if _has_same_settings(before, image) else image.end_offset
-        self._image, self._position = image, MetadataPosition(settings_offset=settings_offset)
+        self._image = image
+        self._position = MetadataPosition(settings_offset=settings_offset)
         self._position.MergeFrom(position)
         data = _encode(self._position).ljust(_POSITION_BYTES, b"\0")
         for path in (f"{folder}/{POSITION_FILE}" for folder in self._folders):
@@ -125,7 +126,9 @@ class MetadataStore:
                 await self._copy_image()
 
     async def _copy_image(self) -> None:
-        image, copy, time_slice = self._image, MetadataCopy(position=self._position), TimeSlice()
+        image = self._image
+        copy = MetadataCopy(position=self._position)
+        time_slice = TimeSlice()
         for record in image.to_records():
             copy.records.append(record)
             await time_slice.pause()
@@ -172,7 +175,7 @@ def read_newest_copy(file_system: FileSystem, folders: Iterable[str]) -> Metadat
 
 
 def read_replicas(file_system: FileSystem, folders: Iterable[str], broker_id: int) -> set[TopicIdPartition] | None:
-    """Returns the replicas that a broker had according to the newest copy in these folders; None if there is no copy."""
+    """Returns a broker's replicas according to the newest copy in these folders; None if there is no copy."""
     copy = read_newest_copy(file_system, folders)
     if copy is None:
         return None

@@ -69,4 +69,5 @@ class ProducerIds:
         block = response.allocate_producer_ids
         if not block.producer_id_len:  # otherwise this broker would give out id 0, which another producer has
             raise error_for(ErrorCode.UNKNOWN_SERVER_ERROR, "the controllers have answered without producer ids")
-        self._next, self._end = block.producer_id_start, block.producer_id_start + block.producer_id_len
+        self._next = block.producer_id_start
+        self._end = block.producer_id_start + block.producer_id_len

@@ -133,7 +133,8 @@ class _Append:
         self.may_be_written = False
 
     async def attempt(self, producer: _Producer) -> int:
-        topic, number = self._routing.topic_of(self.partition), self.partition.partition
+        topic = self._routing.topic_of(self.partition)
+        number = self.partition.partition
         link = self._routing.to_leader(topic.name, number)
         header = self.header.replace(
             producer_id=producer.producer_id, producer_epoch=0, base_sequence=producer.next_sequence

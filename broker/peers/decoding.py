@@ -55,7 +55,8 @@ class IndexedBatch:
 
         :raises CorruptRecordError: the bytes are not what the header says.
         """
-        time_slice, last = TimeSlice(), -1
+        time_slice = TimeSlice()
+        last = -1
         for number, (start, _, delta, _, _) in enumerate(scan_records(self._data, self._header.record_count), 1):
             if not last < delta <= self._header.last_offset_delta:
                 raise CorruptRecordError("the offsets of the batch's records are out of order")
@@ -82,14 +83,16 @@ class IndexedBatch:
 
         :raises InvalidRecordError: it cannot be decoded.
         """
-        data, header = self._data, self._header
+        data = self._data
+        header = self._header
         record.offset = self.offset_at(place)
         try:
             length, position = read_varint(data, self._starts[place])
             end = position + length
             delta_ms, position = read_varint(data, position + 1)
             if header.attributes & LOG_APPEND_TIME_FLAG:
-                record.timestamp_ms, record.timestamp_type = header.max_timestamp, LOG_APPEND_TIME
+                record.timestamp_ms = header.max_timestamp
+                record.timestamp_type = LOG_APPEND_TIME
             else:
                 record.timestamp_ms = header.base_timestamp + delta_ms
             key, position = _bytes_at(data, read_varint(data, position)[1], end)

@@ -53,7 +53,8 @@ def frames_of(messages: Iterable[bytes]) -> Iterator[ForwardingFrame]:
     for message in messages:
         if gathered and size_bytes + len(message) > FRAME_BYTES:
             yield ForwardingFrame(messages=gathered)
-            gathered, size_bytes = [], 0
+            gathered = []
+            size_bytes = 0
         start = 0
         while len(message) - start > FRAME_BYTES:
             yield ForwardingFrame(piece=message[start : start + FRAME_BYTES])
@@ -76,5 +77,6 @@ async def read_messages(stream: Any) -> AsyncGenerator[bytes, None]:
             raise NetworkError(f"a forwarded message has more than {_MESSAGE_BYTES_MAX} bytes")
         for message in frame.messages:
             if pieces:
-                message, pieces = b"".join((pieces, message)), bytearray()
+                message = b"".join((pieces, message))
+                pieces = bytearray()
             yield message

@@ -31,7 +31,8 @@ class LeaderRequests:
 
     async def append(self, request: ForwardedRequest, _: Held) -> ForwardedResponse:
         """Responds when all in-sync replicas have the batch."""
-        asked, appender = request.append.partition, self._replicas.appender
+        asked = request.append.partition
+        appender = self._replicas.appender
         batch = PartitionProduce(
             asked.topic, optional_topic_id(asked.topic_id), asked.partition, None, request.append.batch
         )
@@ -46,7 +47,8 @@ class LeaderRequests:
 
     async def wait(self, request: ForwardedRequest, _: Held) -> ForwardedResponse:
         """Responds when there is something to read at the offset, or an error, or when the time is up."""
-        asked, reader = request.wait.request, self._replicas.reader
+        asked = request.wait.request
+        reader = self._replicas.reader
         fetch = _fetch_of(asked, asked.offset, 0, asked.max_wait_ms)
         if (waiting := reader.wait_for_records(fetch, reader.read(fetch))) is not None:
             await waiting
@@ -54,13 +56,15 @@ class LeaderRequests:
 
     async def read(self, request: ForwardedRequest, _: Held) -> ForwardedResponse:
         """Responds with what is there now. The first record is sent even if it is larger than `max_bytes`."""
-        asked, max_bytes = request.read.request, request.read.max_bytes
+        asked = request.read.request
+        max_bytes = request.read.max_bytes
         offset = asked.offset if asked.offset >= 0 else await self._look_up(asked)
         outcome = await self._fetch(_fetch_of(asked, offset, min(max_bytes, asked.max_records * _BYTES_PER_RECORD), 0))
         response = ForwardedResponse()
         response.read.next_offset = offset
         response.read.end_offset = (outcome.last_stable_offset if asked.read_committed else outcome.high_watermark) or 0
-        page, large = _Page(request.read, response.read), self._replicas.large_responses
+        page = _Page(request.read, response.read)
+        large = self._replicas.large_responses
         if len(outcome.records) > USUAL_BATCH_BYTES_MAX:  # other reads begin while this one decodes
             large.hold(page, len(outcome.records), lambda: None)
         try:
@@ -122,7 +126,8 @@ class _Page:
 
     async def add(self, batch: IndexedBatch, last_offset: int) -> bool:
         """Adds the records from the next offset on. Returns False if some did not fit."""
-        records, topic = self.response.records, self._asked.topic
+        records = self.response.records
+        topic = self._asked.topic
         for place in batch.places(self.response.next_offset, last_offset):
             self._bytes_left -= batch.size_at(place) + len(topic) + RECORD_OVERHEAD_BYTES
             if records and (len(records) >= self._asked.max_records or self._bytes_left < 0):

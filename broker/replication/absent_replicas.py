@@ -65,7 +65,8 @@ class AbsentReplicas:
         """
         if not self._log_dirs.missing:
             return
-        logs, self._found_at = self._log_dirs.logs, image.end_offset
+        logs = self._log_dirs.logs
+        self._found_at = image.end_offset
         for replica in (*local.to_lead, *local.to_follow):
             with suppress(KafkaStorageError):  # then it is absent
                 correct_topic_id(self._log_dirs, replica, image, self._broker_id)
@@ -88,16 +89,19 @@ class AbsentReplicas:
     def holds_back(self, local: LocalPartition) -> bool:
         """Returns True if the replica must not get a log yet.
 
-        Call this with each state of an absent replica. Returns False if it may get a log now.
+        Call this with each state of an absent replica.
         """
-        key, partition, broker_id = local.topic_id_partition, local.partition, self._broker_id
+        key = local.topic_id_partition
+        partition = local.partition
+        broker_id = self._broker_id
         has_failed = self._log_dirs.may_have_failed(key)
         if not has_failed and _may_begin_empty(partition, broker_id):
             self.release(key)
             return False
         is_lost = not has_failed and (self.are_lost or not partition.may_be_last_copy(broker_id))
         if is_lost or broker_id in partition.isr:
-            name, wire_key = f"{local.topic.name}-{key.partition}", (key.topic_id.bytes, key.partition)
+            name = f"{local.topic.name}-{key.partition}"
+            wire_key = (key.topic_id.bytes, key.partition)
             replica = MissingReplica(name, wire_key, partition.leader_epoch, is_offline=True)
             self._tell_controllers(replica._replace(is_lost=is_lost, even_if_last=self.are_lost))
         if not is_lost:

@@ -35,9 +35,11 @@ class ClientWorkarounds:
         may_exist = len(request.topic) <= MAX_TOPIC_NAME_LENGTH
         if not error.retriable or not may_exist or len(request.records) < HEADER_SIZE:
             return
-        states, topic_id = None, None
+        states = None
+        topic_id = None
         if partition is not None and request.topic_id in (None, partition.topic_id_partition.topic_id):
-            states, topic_id = partition.log.producer_states, partition.topic_id_partition.topic_id
+            states = partition.log.producer_states
+            topic_id = partition.topic_id_partition.topic_id
         topic = request.topic or request.topic_id or ""  # this broker may not know the name yet
         header = parse_header(request.records)
         self._refused_batches.refused(topic, request.partition, header, states, error, now_ms, topic_id)
@@ -47,8 +49,10 @@ class ClientWorkarounds:
         """Returns the refusal of a batch that overtook a refused one, or None if it may be appended."""
         if len(request.records) < HEADER_SIZE:
             return None
-        header, states = parse_header(request.records), partition.log.producer_states
-        (topic_id, number), refused = partition.topic_id_partition, self._refused_batches
+        header = parse_header(request.records)
+        states = partition.log.producer_states
+        topic_id, number = partition.topic_id_partition
+        refused = self._refused_batches
         overtaken = refused.overtaken_by(request.topic, number, header, states, now_ms, topic_id)
         if overtaken is None and request.topic_id is not None:
             overtaken = refused.overtaken_by(topic_id, number, header, states, now_ms, topic_id)
@@ -69,8 +73,10 @@ class ClientWorkarounds:
         still be in flight.
         """
         if not leader.is_first:
-            header, states = parse_header(request.records), partition.log.producer_states
-            (topic_id, number), refused = partition.topic_id_partition, self._refused_batches
+            header = parse_header(request.records)
+            states = partition.log.producer_states
+            topic_id, number = partition.topic_id_partition
+            refused = self._refused_batches
             is_unknown = states.get(header.producer_id) is None and not header.is_transactional
             # client case: any-sequence-after-a-minute
             if is_unknown and refused.gave_up(topic_id, number, header, now_ms):

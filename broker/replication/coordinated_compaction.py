@@ -106,7 +106,8 @@ class CoordinatedCompaction:
         self._withheld_below = 0  # as the leader: by its last compaction
         self._held_at = self._held_count = 0  # where its last compactions were held back, and how many of them
         progress = partition.log.compaction
-        progress.removable_below, progress.on_cleaned = self.removable_below, self._cleaned
+        progress.removable_below = self.removable_below
+        progress.on_cleaned = self._cleaned
 
     def begin_epoch(self, *, leads: bool) -> None:
         """Forgets all that was said under the last leader."""
@@ -186,17 +187,20 @@ class CoordinatedCompaction:
         return [broker_id for broker_id in followers if self._clean_below.get(broker_id, 0) < self._withheld_below]
 
     def _cleaned(self, withheld_below: int) -> None:
-        partition, leader = self._partition, self._partition.leader
+        partition = self._partition
+        leader = self._partition.leader
         if leader is None:
             if partition.high_watermark == partition.log.log_end_offset:  # otherwise a position follows anyway
                 partition.fetch_again()
             return
         self._withheld_below = withheld_below
-        laggards, held_at = self._laggards(), self.removable_below()
+        laggards = self._laggards()
+        held_at = self.removable_below()
         if not laggards:
             self._end_waiting()
             return
-        self._held_at, self._held_count = held_at, self._held_count + 1 if held_at == self._held_at else 1
+        self._held_count = self._held_count + 1 if held_at == self._held_at else 1
+        self._held_at = held_at
         if self._held_count >= _COMPACTIONS_MAX or not leader.state.isr.committed.issuperset(laggards):
             logger.warning("compaction_waits partition=%s for=%s from=%d", partition, laggards, held_at)
             message = _WAITS.format(brokers=", ".join(f"broker {broker_id}" for broker_id in laggards))
@@ -227,7 +231,8 @@ class CoordinatedCompaction:
         partition = self._partition
         if data.answers_recopy or self.recopy_reason is not None:
             return self._next_step(data)
-        log, marks = partition.log, partition.log.state
+        log = partition.log
+        marks = partition.log.state
         self._removable_below = data.removable_below
         end_offset = log.log_end_offset
         is_empty = log.log_start_offset == end_offset
@@ -286,7 +291,8 @@ class CoordinatedCompaction:
     def recopy(self, reason: RecopyReason) -> None:
         """Begins the steps at the top of this file with the next position."""
         if self.recopy_reason is None:
-            partition, log = self._partition, self._partition.log
+            partition = self._partition
+            log = self._partition.log
             self.recopy_reason = reason
             logger.warning("recopy_started partition=%s end=%d why=%s", partition, log.log_end_offset, reason.name)
             message = _PRESUMED if reason is RecopyReason.PRESUMED_ID else _OUTDATED
@@ -295,7 +301,8 @@ class CoordinatedCompaction:
     def stop_recopying(self) -> None:
         """Ends the recopying, because the log is empty now or must be checked again."""
         if self.recopy_reason is not None:
-            self.recopy_reason, self._checked_below = None, 0
+            self.recopy_reason = None
+            self._checked_below = 0
             self._partition.host.problems.clear(*self._partition.log.topic_partition, ProblemKind.LOG_OUTDATED)
 
 

@@ -90,7 +90,8 @@ async def _committed_end(replicas: ReplicaManager, leader: LeaderReplica, timeou
 
 
 def _append(partition: Partition, leader: LeaderReplica, request: CopyAppend) -> None:
-    log, batches = partition.log, bytearray(request.batches)
+    log = partition.log
+    batches = bytearray(request.batches)
     headers = _stamp(batches, log.log_end_offset, leader.leader_epoch)
     if max(request.start_offset, headers[-1].next_offset if headers else 0) > _OFFSET_MAX:
         raise InvalidRecordError(f"offsets must be below {_OFFSET_MAX}")
@@ -114,7 +115,8 @@ def _stamp(batches: bytearray, end_offset: int, leader_epoch: LeaderEpoch) -> li
 
     :raises KafkaError: they must not be appended.
     """
-    headers, position = [], 0
+    headers = []
+    position = 0
     while position < len(batches):
         try:
             header = check_batch(batches, position)
@@ -124,7 +126,8 @@ def _stamp(batches: bytearray, end_offset: int, leader_epoch: LeaderEpoch) -> li
             raise InvalidRecordError(f"a batch begins at offset {header.base_offset}, but the copy is at {end_offset}")
         set_offset_and_epoch(batches, header.base_offset, leader_epoch, position)
         headers.append(header)
-        position, end_offset = position + header.size_bytes, header.next_offset
+        position = position + header.size_bytes
+        end_offset = header.next_offset
     return headers
 
 
@@ -134,14 +137,16 @@ def _jump(log: PartitionLog, end_offset: int, leader_epoch: LeaderEpoch) -> byte
     They first abort the open transactions, whose markers may have been at these offsets. Their records are deleted with
     the jump, and a transaction that is still open at the source begins again with its next batch.
     """
-    batches, offset = bytearray(), int(log.log_end_offset)
+    batches = bytearray()
+    offset = int(log.log_end_offset)
     for producer_id in log.producer_states:
         entry = log.producer_states.get(producer_id)
         if entry is not None and entry.transaction_start is not None and offset < end_offset:
             producer = ProducerId(producer_id), ProducerEpoch(entry.epoch), LeaderEpoch(entry.coordinator_epoch)
             marker = encode_marker(TransactionMarker(*producer, commits=False), entry.last_timestamp_ms)
             set_offset_and_epoch(marker, offset, leader_epoch)
-            batches, offset = batches + marker, offset + 1
+            batches = batches + marker
+            offset = offset + 1
     for first in range(max(offset, end_offset - _FILLED_MAX), end_offset, RELATIVE_OFFSET_MAX):
         batches += filler(first, min(first + RELATIVE_OFFSET_MAX, end_offset), leader_epoch)
     return batches

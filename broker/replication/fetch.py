@@ -60,9 +60,11 @@ class Reader:
         Otherwise a future that is done when it is time to read again.
         """
         size_bytes = sum([len(outcome.records) for outcome in outcomes])
-        wait_ms, min_bytes = fetch.max_wait_ms, fetch.min_bytes
+        wait_ms = fetch.max_wait_ms
+        min_bytes = fetch.min_bytes
         if not size_bytes and any(outcome.is_downloading for outcome in outcomes):
-            wait_ms, min_bytes = max(wait_ms, _DOWNLOAD_WAIT_MS_MIN), max(min_bytes, 1)
+            wait_ms = max(wait_ms, _DOWNLOAD_WAIT_MS_MIN)
+            min_bytes = max(min_bytes, 1)
         if (
             size_bytes >= min_bytes
             or wait_ms <= 0
@@ -130,7 +132,8 @@ class Reader:
         left_bytes = fetch.max_bytes
         nothing_yet = True
         outcomes = []
-        partitions, first = fetch.partitions, fetch.first
+        partitions = fetch.partitions
+        first = fetch.first
         for request in (*partitions[first:], *partitions[:first]) if first else partitions:
             outcome = self._read_one(fetch, request, left_bytes, nothing_yet, user)
             outcomes.append(outcome)

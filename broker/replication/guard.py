@@ -145,12 +145,15 @@ class ReplicaGuard:
         must_keep = image.must_keep_log(broker_id)
         is_new = image.leader_epoch != self._leader_epoch
         resumes = self.waits_for is not None and (is_new or (self._must_keep and not must_keep))
-        self._leader_epoch, self._unclean_epoch = image.leader_epoch, image.unclean_leader_epoch
-        self._must_keep, self._stands = must_keep, broker_id in image.conflicting_replicas
+        self._leader_epoch = image.leader_epoch
+        self._unclean_epoch = image.unclean_leader_epoch
+        self._must_keep = must_keep
+        self._stands = broker_id in image.conflicting_replicas
         if is_new or resumes:
             self.has_matched = False
             self._end_objection()
-        has_joined, self._was_in_isr = self.replica.in_isr and not self._was_in_isr, self.replica.in_isr
+        has_joined = self.replica.in_isr and not self._was_in_isr
+        self._was_in_isr = self.replica.in_isr
         # The leader of an idle partition sends nothing to a follower whose log agrees, but takes it into the ISR.
         if image.leader == broker_id or (has_joined and not is_new and self.keeps is None):
             self._settle()
@@ -185,7 +188,8 @@ class ReplicaGuard:
         keeps_copy: bool = False,
     ) -> Action:
         """Returns `action` if it may be carried out now, and else why not. For `keeps_copy`, see `Standing`."""
-        replica, log = self.replica, self.replica.log
+        replica = self.replica
+        log = self.replica.log
         standing = Standing(
             high_watermark=replica.high_watermark,
             now_ms=own_wall_ms(replica.host.clock),
@@ -224,7 +228,7 @@ class ReplicaGuard:
     def allows_log_start(self, response: LeaderResponse, data: ReplicaPartitionData) -> bool:
         """Returns True if the follower may adopt the leader's log start.
 
-        Call this when the leader has found that the logs agree. True if this log may start where the leader's does.
+        Call this when the leader has found that the logs agree.
 
         While this returns False, the replica keeps its older records.
         """
@@ -237,7 +241,8 @@ class ReplicaGuard:
             return True
         replica = self.replica
         first, end = replica.log.log_start_offset, response.log_start_offset
-        self.heard_log_start, self.leader_high_watermark = end, response.high_watermark
+        self.heard_log_start = end
+        self.leader_high_watermark = response.high_watermark
         if self.keeps is None:
             logger.warning("log_start_refused partition=%s kept=%d..%d why=%s", replica, first, end, verdict.name)
         self.keeps = verdict
@@ -258,7 +263,8 @@ class ReplicaGuard:
         return self._judge(data) is LogStart.EXPLAINED
 
     def _judge(self, data: ReplicaPartitionData) -> LogStart:
-        log, explanation = self.replica.log, _explanation_of(data)
+        log = self.replica.log
+        explanation = _explanation_of(data)
         now_ms = own_wall_ms(self.replica.host.clock)
         verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, log.state.due_ms)
         if verdict is LogStart.EXPLAINED:
@@ -284,7 +290,8 @@ class ReplicaGuard:
                 stop.end_offset,
                 stop.objection.name,
             )
-        self.waits_for, self.leader_high_watermark = stop, response.high_watermark
+        self.waits_for = stop
+        self.leader_high_watermark = response.high_watermark
         self.diverging_offset = None if stop.objection is Objection.LOG_START else stop.first_offset
         self._is_disputed = True
         if stop.objection is not Objection.UNCOMPARED or self._stands:  # otherwise it is only a question so far
@@ -321,7 +328,8 @@ class ReplicaGuard:
 
     def was_set_aside(self, wanted: SetAsideFirst) -> None:
         """Lets the replica ask its leader again, now that the copy is on disk."""
-        replica, first = self.replica, wanted.first_offset
+        replica = self.replica
+        first = wanted.first_offset
         if wanted.is_overruled and first < replica.high_watermark:
             logger.warning(
                 "committed_records_set_aside partition=%s from=%d to=%d", replica, first, replica.high_watermark

@@ -198,7 +198,8 @@ class LeaderReplica:
             DiskFullError until there is space.
         """
         if prepared is not None and prepared.suits(config):
-            records, header = prepared.records, prepared.header
+            records = prepared.records
+            header = prepared.header
         else:
             prepared = None
             try:
@@ -225,7 +226,8 @@ class LeaderReplica:
                     if prepared is None:
                         return UnpreparedBatch(records, header, config, wall_ms)
                     if prepared.header is not header:
-                        records, header = prepared.records, prepared.header
+                        records = prepared.records
+                        header = prepared.header
                         _check_size(header, config)
                 else:
                     _check_times(header, config, wall_ms)
@@ -252,7 +254,9 @@ class LeaderReplica:
 
         :raises KafkaStorageError: as `append`, but some of the batches may have been appended.
         """
-        log, clock, end_offset = self._log, self._host.clock, self._log.log_end_offset
+        log = self._log
+        clock = self._host.clock
+        end_offset = self._log.log_end_offset
         if log.disk.free_bytes - len(batches) < log.disk.client_floor:
             log.disk.check(is_copy=False, is_own_state=False)
         try:

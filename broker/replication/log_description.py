@@ -82,10 +82,12 @@ class LeaderlessLogs:
             self._unsent = dict.fromkeys(self._leader_epochs)
         for key in tuple(islice(self._unsent, LOGS_PER_HEARTBEAT_MAX)):
             del self._unsent[key]
-            leader_epoch, partition = self._leader_epochs[key], self._partitions.get(key)
+            leader_epoch = self._leader_epochs[key]
+            partition = self._partitions.get(key)
             entry = heartbeat.leaderless_logs.add(topic_id=key[0], partition=key[1], leader_epoch=leader_epoch)
             if partition is None or key in self._absent:
-                entry.failed, entry.absent = True, key in self._absent
+                entry.failed = True
+                entry.absent = key in self._absent
             else:
                 describe_log(entry.log, partition.log, partition.high_watermark)
                 entry.failed = partition.log.failure is not None or partition.failing

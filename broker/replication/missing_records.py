@@ -102,8 +102,10 @@ class MissingRecords:
 
     def _follow_up(self, watched: _Watched) -> bool:
         """Returns False if there is nothing to watch any more."""
-        partition, up_to = watched.partition, watched.short.missing_up_to
-        log, is_filled = partition.log, 0 < up_to <= partition.log.log_end_offset
+        partition = watched.partition
+        up_to = watched.short.missing_up_to
+        log = partition.log
+        is_filled = 0 < up_to <= partition.log.log_end_offset
         epoch = log.epoch_cache.epoch_for_offset(up_to - 1) if is_filled else None
         replaced_from = _replaced_from(watched, min(up_to, log.log_end_offset))
         if watched.lost_in_epoch is not None:
@@ -126,7 +128,8 @@ class MissingRecords:
         return True
 
     def _report_loss(self, watched: _Watched, first: int) -> None:
-        partition, short = watched.partition, watched.short
+        partition = watched.partition
+        short = watched.short
         log = partition.log
         watched.lost_in_epoch = partition.leader_epoch or 0
         watched.until_ms = self._clock.monotonic_ms() + LOSS_SHOWN_MS
@@ -149,7 +152,8 @@ def _replaced_from(watched: _Watched, end_offset: int) -> int | None:
     """Returns from where on the log has other records than it has lost; None if those below `end_offset` may be the
     same.
     """
-    log, known = watched.partition.log, watched.short.latest_epoch
+    log = watched.partition.log
+    known = watched.short.latest_epoch
     epoch = log.epoch_cache.epoch_for_offset(end_offset - 1)
     if epoch is None:
         return None

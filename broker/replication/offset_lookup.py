@@ -132,7 +132,9 @@ def _list_offset(
 
 def _search(partition: Partition, timestamp: int, batches: BatchSearch) -> tuple[int, int] | None:
     """Returns the timestamp and the offset of a record in the bucket or on the disk."""
-    log, history, old = partition.log, partition.history, None
+    log = partition.log
+    history = partition.history
+    old = None
     if partition.start_offset < log.log_start_offset:
         if history is None:
             raise BucketError(NO_BUCKET)

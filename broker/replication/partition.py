@@ -244,7 +244,8 @@ class Partition:
 
         In a tiered topic the bucket counts as a replica: its offsets must never be given to other records.
         """
-        log, end_offset = self.log, Offset(self.remote.end_offset)
+        log = self.log
+        end_offset = Offset(self.remote.end_offset)
         is_guess = log.damage.at(end_offset - 1) or end_offset <= max(log.compaction.cleaned_to, log.state.cleaned_by)
         if end_offset <= log.log_end_offset and is_guess:  # the epochs of damaged and compacted batches are not known
             return
@@ -318,7 +319,8 @@ class Partition:
         )
         self.guard.take(image)
         self.log.applies_retention = True
-        self.log.on_retention, self.log.on_flushed = self.leader.log_start_advanced, self.leader.flushed
+        self.log.on_retention = self.leader.log_start_advanced
+        self.log.on_flushed = self.leader.flushed
         try:
             self.compaction.began_to_lead()
             self.log.assign_epoch(image.leader_epoch, self.log.log_end_offset)
@@ -415,7 +417,8 @@ class Partition:
 
     def go_offline(self) -> None:
         """Handles a failure of the log directory. The controllers are told even if the log had failed before."""
-        self.failure, self._alone_until_ms = None, 0
+        self.failure = None
+        self._alone_until_ms = 0
         self._check_log()
 
     def _offer_role(self, error: DiskFullError) -> None:
@@ -432,7 +435,8 @@ class Partition:
     def _suspend(self, error: KafkaStorageError) -> None:
         if self.host.clock.monotonic_ms() < self._alone_until_ms:
             return
-        first, self.failure = self.failure is None, error
+        first = self.failure is None
+        self.failure = error
         if not first and self.leader is not None:
             return
         level = logging.DEBUG if isinstance(error, DiskFullError) else logging.ERROR  # a full disk is logged once
@@ -479,7 +483,9 @@ class Partition:
         leader, self.leader = self.leader, None
         if leader is not None:
             self._high_watermark = leader.state.high_watermark
-            self.log.applies_retention, self.log.on_retention, self.log.on_flushed = False, None, None
+            self.log.applies_retention = False
+            self.log.on_retention = None
+            self.log.on_flushed = None
             leader.resign(error)
         if self._follower_fetches is not None:
             self._follower_fetches.finish_all()

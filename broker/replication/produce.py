@@ -104,7 +104,8 @@ class Appender:
         waits: list[Wait] = []
         slow: list[tuple[int, PartitionProduce]] = []
         slow_names: set[QueueName] = set()  # if a request names a partition twice, its batches stay in order
-        now_ms, wall_ms = self._clock.monotonic_ms(), self._clock.wall_ms()
+        now_ms = self._clock.monotonic_ms()
+        wall_ms = self._clock.wall_ms()
         for index, request in enumerate(requests):
             appended = None
             name = (request.topic, request.partition) if writer is None else queue_name(request, writer)

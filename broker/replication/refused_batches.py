@@ -177,7 +177,7 @@ class RefusedBatches:
         return _TRY_AGAIN
 
     def gave_up(self, topic_id: TopicId, partition: int, header: RecordBatchHeader, now_ms: int) -> bool:
-        """Returns True if the client learnt long ago that it is out of order, but continues in the same producer epoch."""
+        """Returns True if the client learnt long ago that it is out of order, but keeps its producer epoch."""
         epoch, since_ms = self._out_of_order.get((topic_id, partition, header.producer_id), (-1, 0))
         return epoch == header.producer_epoch and now_ms >= since_ms + GIVEN_UP_AFTER_MS
 

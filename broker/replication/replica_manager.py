@@ -140,7 +140,8 @@ class ReplicaManager:
         replica = self._replica(topic_partition, current_leader_epoch)
         if isinstance(replica, ErrorCode):
             return EpochEndOffsetOutcome(replica)
-        outcome, leader = epoch_end_offset(replica, epoch), replica.leader
+        outcome = epoch_end_offset(replica, epoch)
+        leader = replica.leader
         # The epoch may be that of a successor, and a consumer resets its offset if its epoch is unknown (rule 15).
         if leader is not None and epoch > leader.leader_epoch and not await self.reader.is_confirmed(leader):
             return EpochEndOffsetOutcome(ErrorCode.NOT_LEADER_OR_FOLLOWER)

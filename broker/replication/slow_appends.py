@@ -169,14 +169,16 @@ class SlowAppend:
 
         :raises KafkaError: the batch is refused.
         """
-        parent, request = self._parent, self._request
+        parent = self._parent
+        request = self._request
         if parent.writer is None or joins is None:
             raise InvalidTxnStateError("the batch is transactional, but the request has no transactional id")
         transaction = parent.writer.transaction
         if is_late:
             raise transaction_ended(transaction)
         topic_partition = TopicPartition(request.topic, request.partition)
-        topic_id, first_sequence = request.topic_id or self._topic_id, unjoined.header.base_sequence
+        topic_id = request.topic_id or self._topic_id
+        first_sequence = unjoined.header.base_sequence
         join = joins.join(unjoined.guards, topic_partition, topic_id, parent.writer, first_sequence)
         await asyncio.wait((join.response, parent.future), return_when=asyncio.FIRST_COMPLETED)
         if not join.response.done() and parent.acks:

@@ -59,8 +59,10 @@ def check_topic_id_conflict(
 
     :raises WrongTopicIdError: the replica must wait; the problem was reported.
     """
-    partition, name = local.partition, TopicPartition(local.topic.name, local.partition.partition)
-    key, own = logs.logs.key_of(name), logs.logs.get(local.topic_id_partition)
+    partition = local.partition
+    name = TopicPartition(local.topic.name, local.partition.partition)
+    key = logs.logs.key_of(name)
+    own = logs.logs.get(local.topic_id_partition)
     if key == local.topic_id_partition or (key is None and own is None):
         return False
     may_lead = partition.leader is None or broker_id in (*partition.isr, *partition.eligible_leader_replicas)

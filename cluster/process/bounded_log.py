@@ -40,7 +40,8 @@ class BoundedLog:
         if now >= self._ends_at:
             if self._lines > LINES_MAX:
                 self._logger.warning("log_lines_left_out count=%d", self._lines - LINES_MAX)
-            self._ends_at, self._lines = now + INTERVAL_SECONDS, 0
+            self._ends_at = now + INTERVAL_SECONDS
+            self._lines = 0
         self._lines += 1
         if self._lines <= LINES_MAX:
             self._logger.log(level, message, *arguments, **options)
@@ -64,6 +65,7 @@ class BoundedRecords(logging.Filter):
         if now >= self._ends_at:
             if self._records > TRACEBACKS_MAX:
                 _logger.warning("log_lines_left_out of=%s count=%d", self._library, self._records - TRACEBACKS_MAX)
-            self._ends_at, self._records = now + INTERVAL_SECONDS, 0
+            self._ends_at = now + INTERVAL_SECONDS
+            self._records = 0
         self._records += 1
         return self._records <= TRACEBACKS_MAX

@@ -65,8 +65,11 @@ def should_log(record: logging.LogRecord) -> bool:
     error = record.exc_info[1] if record.exc_info else None
     if record.name == _GRPC_LOGGER and str(error).startswith(_RESPONSE_NOT_SENT):
         method = record.getMessage().partition("[")[2].rstrip("]")
-        record.levelno, record.levelname = logging.INFO, logging.getLevelName(logging.INFO)
-        record.msg, record.args, record.exc_info = "grpc_response_not_sent method=%s", (method,), None
+        record.levelno = logging.INFO
+        record.levelname = logging.getLevelName(logging.INFO)
+        record.msg = "grpc_response_not_sent method=%s"
+        record.args = (method,)
+        record.exc_info = None
     return logging.getLogger(record.name).isEnabledFor(record.levelno)
 
 

@@ -177,7 +177,8 @@ async def serve(
         loop.create_task(watch_all(), name="watch-certificates"),
         loop.create_task(return_freed_memory(), name="return-freed-memory"),
     ]
-    code, node_id = STOPPED, config.node_id
+    code = STOPPED
+    node_id = config.node_id
     monitor = Monitor(config.monitoring, node)
     try:
         await monitor.start()

@@ -32,7 +32,9 @@ HEALTH: Final = "grpc.health.v1"
 REFLECTION: Final = ("grpc.reflection.v1", "grpc.reflection.v1alpha")  # many tools know the older name only
 _NAMES: Final = (f"{HEALTH}.Health", *(f"{package}.ServerReflection" for package in REFLECTION))
 
-_SERVING, _NOT_SERVING, _SERVICE_UNKNOWN = 1, 2, 3
+_SERVING = 1
+_NOT_SERVING = 2
+_SERVICE_UNKNOWN = 3
 _SCALARS: Final = {
     "bytes": FieldDescriptorProto.TYPE_BYTES,
     "int32": FieldDescriptorProto.TYPE_INT32,
@@ -199,7 +201,8 @@ class Reflection:
                 raise KeyError(kind)
         except KeyError:
             code, text = grpc.StatusCode.NOT_FOUND.value
-            response.error_response.error_code, response.error_response.error_message = code, text
+            response.error_response.error_code = code
+            response.error_response.error_message = text
         return response
 
 

@@ -129,7 +129,8 @@ class AccessRules:
         if index is None:
             return without_entries
         allowing = _INCLUDED.get(operation) or (operation, Operation.ALL)
-        denied, allowed = [], []
+        denied = []
+        allowed = []
         for entry in self._comparable:
             if entry.resource_type is not resource_type:
                 continue

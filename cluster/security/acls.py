@@ -41,7 +41,7 @@ __all__ = [
 
 @lru_cache(maxsize=1000)
 def normal_host(host: str) -> str:
-    """Returns an address in the one form in which hosts are compared: "/::FFFF:10.0.0.1" and "10.0.0.1" are the same."""
+    """Returns an address in the form in which hosts are compared: "/::FFFF:10.0.0.1" and "10.0.0.1" are the same."""
     text = host.removeprefix("/").partition("%")[0]
     try:
         address = ipaddress.ip_address(text)

@@ -50,7 +50,9 @@ class AuditTrail:
         if now_ms >= self._ends_ms:
             if self._left_out:
                 logger.info("access_denials_not_logged count=%d", self._left_out)
-            self._logged, self._ends_ms, self._left_out = set(), now_ms + QUIET_MS, 0
+            self._logged = set()
+            self._ends_ms = now_ms + QUIET_MS
+            self._left_out = 0
         if hash(question) in self._logged:
             return
         if len(self._logged) >= LINES_MAX:

@@ -89,7 +89,8 @@ class Authorization:
 
 def authorization_remarks(values: ConfigValues) -> Iterator[str]:
     """Yields the lines to log about these settings."""
-    entries, everyone = values[key_of(Authorization, "super_users")], key_of(Authorization, "allows_without_entries")
+    entries = values[key_of(Authorization, "super_users")]
+    everyone = key_of(Authorization, "allows_without_entries")
     for entry in filterfalse(_is_user, entries):
         yield f"super.users: {entry!r} grants nothing; write User:<name>, and separate users by semicolons"
     if values[everyone] not in ("true", "false"):

@@ -60,7 +60,8 @@ def parse_sections(text: str) -> dict[str, tuple[LoginModule, ...]]:
     tokens = _tokens(text)
     sections = {}
     while tokens:
-        name, modules = _take(tokens), []
+        name = _take(tokens)
+        modules = []
         _take(tokens, "{")
         while not _skip(tokens, "}"):
             modules.append(_module(tokens))

@@ -95,7 +95,8 @@ def _expanded(reference: re.Match[str], match: Any) -> str:
     """
     if reference[1] is not None:
         return reference[1]
-    digits, count = reference[2], len(match.groups())
+    digits = reference[2]
+    count = len(match.groups())
     for length in range(len(digits), 0, -1):
         if int(digits[:length]) <= count:
             return (match.group(int(digits[:length])) or "") + digits[length:]

@@ -51,8 +51,10 @@ def quota_of_client(quotas: Quotas, user: str, client_id: str, key: str) -> tupl
 
     :param user: the name of the principal, without "User:"
     """
-    client, who = (CLIENT_ID, client_id), (USER, user)
-    every_client, everybody = (CLIENT_ID, None), (USER, None)
+    client = (CLIENT_ID, client_id)
+    who = (USER, user)
+    every_client = (CLIENT_ID, None)
+    everybody = (USER, None)
     for entity, sharers in (
         ((client, who), (client, who)),
         ((every_client, who), (client, who)),

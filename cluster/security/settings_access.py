@@ -57,7 +57,8 @@ def further_rights(resource: AlterConfigsResource, image: MetadataImage) -> Iter
 
     Kafka asks for none of them. There, whoever may set quotas can also give a super user a password.
     """
-    kind, names = resource.resource_type, {config.name for config in resource.configs}
+    kind = resource.resource_type
+    names = {config.name for config in resource.configs}
     on_cluster = Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME
     if kind == CONFIG_RESOURCE_BROKER:
         replaced = image.configs.get((kind, resource.resource_name), {}) if resource.replace else {}

@@ -50,7 +50,8 @@ class AddedListeners:
             who = "Klamm's own clients" if hides_grpc else "other brokers and Klamm's own clients"
             where = f"port {port} of this machine" if hides_grpc else f"port {port}"
             self.remarks.append(f"{who} connect to {where}; to change it, add {GRPC_LISTENER}://host:port to listeners")
-        has_protection, has_sockets = is_protected(self.settings, NodeRole.BROKER), SOCKET_DIR.name in self.settings
+        has_protection = is_protected(self.settings, NodeRole.BROKER)
+        has_sockets = SOCKET_DIR.name in self.settings
         needs_nodes = (hides_grpc or has_protection) and not has_sockets
         if needs_nodes and inner in clients and NODES_LISTENER not in self.listeners:
             port = self._add_beside(inner, NODES_LISTENER, is_local=False)
@@ -86,7 +87,8 @@ class AddedListeners:
             return
         has_tls = self._needs_certificate(model)
         protocol = self.protocols[GRPC_LISTENER] = self._protocol(model) if has_tls else "SASL_PLAINTEXT"
-        source, skipped = _prefix(model), ("max.", *(() if has_tls else ("ssl.",)))
+        source = _prefix(model)
+        skipped = ("max.", *(() if has_tls else ("ssl.",)))
         own = {key.removeprefix(source): value for key, value in self.settings.items() if key.startswith(source)}
         own = {key: value for key, value in own.items() if not key.startswith(skipped)}
         for key, value in (own | (_WITH_TLS if has_tls else _WITHOUT_TLS)).items():

@@ -41,7 +41,8 @@ def read_jaas_file(settings: dict[str, str], listeners: Iterable[str], remarks: 
 
     :raises KafkaConfigurationError: the file cannot be read, or is not valid
     """
-    path, names = settings.pop(JAAS_FILE, ""), [name.lower() for name in listeners]
+    path = settings.pop(JAAS_FILE, "")
+    names = [name.lower() for name in listeners]
     if not path or not names:
         return
     try:

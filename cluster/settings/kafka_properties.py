@@ -317,7 +317,8 @@ def _translate_quorum(settings: dict[str, str], roles: frozenset[str]) -> None:
     for name in (_VOTERS, _SERVERS):
         if settings.get(name) == "":
             del settings[name]
-    voters, servers = settings.get(_VOTERS), settings.get(_SERVERS)
+    voters = settings.get(_VOTERS)
+    servers = settings.get(_SERVERS)
     if "controller" not in roles:
         if voters is not None:
             settings.pop(_VOTERS)

@@ -13,7 +13,7 @@ _NAME: Final = re.compile(r"[a-z]+(\.[\w-]+)*", re.ASCII)
 
 
 def nearest_name(name: str, known: Collection[str]) -> str | None:
-    """Returns the known name that this one resembles, also if it is written like a variable, or has a longer last word."""
+    """Returns a known name that this one resembles, even if it is written as a variable or has a longer last word."""
     plain = re.sub(r"[_-]", ".", name.lower())
     close = get_close_matches(plain, known, n=1, cutoff=_SIMILARITY_MIN)
     longer = (

@@ -91,9 +91,9 @@ def _login(properties: Mapping[str, str], role: NodeRole, name: str, remarks: li
     prefixes = (f"{listener}{mechanism}.", listener, "")
     modules = [module for prefix in prefixes for module in _modules(properties, f"{prefix}{JAAS_CONFIG}")]
     pairs = [
-        (module.options.get(user_option), module.options.get(other))
+        (module.options.get(user_option), module.options.get(password_option))
         for module in modules
-        for user_option, other in _LOGIN_OPTIONS
+        for user_option, password_option in _LOGIN_OPTIONS
     ]
     pairs += [
         (properties.get(prefix + _CLIENT_CREDENTIALS[0]), properties.get(prefix + _CLIENT_CREDENTIALS[1]))
@@ -118,7 +118,7 @@ def _modules(properties: Mapping[str, str], key: str) -> tuple[LoginModule, ...]
 
 
 def _denies_anonymous(properties: Mapping[str, str]) -> bool:
-    """Returns True if ACLs keep those without a login from posing as a broker, also at a listener without protection."""
+    """Returns True if ACLs keep those without a login from posing as a broker, even at an unprotected listener."""
     is_open = properties.get("allow.everyone.if.no.acl.found", "").lower() == "true"
     is_open = is_open or ANONYMOUS in listed_users(properties.get("super.users", ""))
     return bool(properties.get("authorizer.class.name")) and not is_open

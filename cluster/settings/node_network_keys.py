@@ -84,7 +84,9 @@ def _protected_network(
     values: ConfigValues, role: NodeRole, node_id: int, properties: Mapping[str, str] | None
 ) -> NodeNetwork:
     given = view(NodeNetworkConfig, values)
-    folder, key_store, trust_store = given.socket_dir, given.key_store, given.trust_store
+    folder = given.socket_dir
+    key_store = given.key_store
+    trust_store = given.trust_store
     if folder is not None and (key_store or trust_store):
         raise KafkaConfigurationError(
             f"{SOCKET_DIR.name}: nodes on one machine need no certificates, and nodes on several machines cannot use "

@@ -97,7 +97,7 @@ def _protection(values: ConfigValues, authorization: Authorization) -> NodeProte
 
 
 def _tokens(jaas: str, authorization: Authorization) -> tuple[str, ...]:
-    """Returns the accepted tokens: first this node's own, and then those of the super users whose passwords it knows."""
+    """Returns the accepted tokens: first this node's own, then those of the super users whose passwords it knows."""
     modules = parse_modules(jaas)
     own = [(module.options.get("username", ""), module.options.get("password", "")) for module in modules]
     if not own or not all(own[0]):

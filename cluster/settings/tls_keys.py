@@ -201,7 +201,8 @@ class TlsConfig:
 
     def configure(self, context: ssl.SSLContext) -> None:
         """Sets what the certificates do not say."""
-        context.minimum_version, context.maximum_version = self.versions[0], self.versions[-1]
+        context.minimum_version = self.versions[0]
+        context.maximum_version = self.versions[-1]
         self.ciphers.configure(context)
 
 
@@ -233,7 +234,8 @@ def tls_config(values: ConfigValues) -> TlsConfig:
 
 
 def _remarks(values: ConfigValues) -> tuple[str, ...]:
-    versions, suites = key_of(TlsConfig, "versions"), key_of(TlsConfig, "ciphers")
+    versions = key_of(TlsConfig, "versions")
+    suites = key_of(TlsConfig, "ciphers")
     old = ", ".join(name for name in values[versions] if name not in _VERSIONS)
     return (
         *([f"{versions.name}: these are not safe, and are not offered: {old}"] if old else []),
@@ -285,7 +287,8 @@ class _SameHost:
 def _sources(values: ConfigValues, *field_names: str) -> tuple[Source, ...]:
     """Returns the file in the first of these fields of `TlsStoreConfig`, or the PEM texts in all the others."""
     location, *inline = (key_of(TlsStoreConfig, name) for name in field_names)
-    path, texts = values[location], [values[key] for key in inline]
+    path = values[location]
+    texts = [values[key] for key in inline]
     if path is None:
         if any(texts) and not all(texts):
             raise KafkaConfigurationError(f"set {' and '.join(key.name for key in inline)}: one needs the other")

@@ -138,5 +138,5 @@ def unsupported(name: str) -> Ignored | Refused | None:
 
 
 def unsupported_for_groups(name: str) -> Ignored | Refused | None:
-    """Works like `unsupported` for a setting of single groups, which is treated like the brokers' settings of its kind."""
+    """Works like `unsupported` for a group's setting, which is treated like the brokers' settings of its kind."""
     return unsupported(f"group.{name}")

@@ -28,7 +28,8 @@ from ..site import change, if_allowed, render, rows_of, text_of, visit_of
 
 async def page(request: Request) -> Response:
     admin = visit_of(request).admin()
-    entries, has_authorizer = [], True
+    entries = []
+    has_authorizer = True
     try:
         entries = await admin.describe_acls()
     except KafkaError as error:
@@ -96,7 +97,8 @@ async def _set_password(request: Request, form: FormData) -> str:
 
 
 async def _delete_user(request: Request, form: FormData) -> str:
-    user, mechanism = text_of(form, "user"), text_of(form, "mechanism")
+    user = text_of(form, "user")
+    mechanism = text_of(form, "mechanism")
     await visit_of(request).admin().delete_password(user, mechanism)
     return f"{user} can no longer log in by {mechanism}."
 
@@ -117,7 +119,9 @@ async def _set_quota(request: Request, form: FormData) -> str:
 
 
 async def _remove_quota(request: Request, form: FormData) -> str:
-    admin, key, seen = visit_of(request).admin(), text_of(form, "key"), json.loads(text_of(form, "quota"))
+    admin = visit_of(request).admin()
+    key = text_of(form, "key")
+    seen = json.loads(text_of(form, "quota"))
     for quota in await admin.describe_client_quotas():
         if [quota.entity, quota.limits.get(key)] == seen:
             await admin.alter_client_quotas([ClientQuota(quota.entity, {key: None})])

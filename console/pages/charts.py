@@ -29,8 +29,11 @@ async def lines(request: Request) -> Response:
 
     The history has only what the visitor may see.
     """
-    sampler, query = visit_of(request).workspace.sampler, request.query_params
-    history, charts, note = sampler.history, dict[str, Lines](), ""
+    sampler = visit_of(request).workspace.sampler
+    query = request.query_params
+    history = sampler.history
+    charts = dict[str, Lines]()
+    note = ""
     if (name := query.get("topic")) is not None:
         if series := history.topics.get(name):
             charts = _traffic("Written", series)

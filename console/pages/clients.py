@@ -16,7 +16,8 @@ from ..site import render, rows_of, visit_of
 
 
 async def listing(request: Request) -> Response:
-    admin, wanted = visit_of(request).admin(), request.query_params.get("name", "")
+    admin = visit_of(request).admin()
+    wanted = request.query_params.get("name", "")
     connected, reported = await asyncio.gather(admin.list_connections(wanted), admin.list_client_warnings())
     warnings = [warning for warning in reported.warnings if wanted.lower() in warning.client.lower()]
     counts = Counter(warning.client for warning in warnings)

@@ -33,7 +33,8 @@ _RETRYING: Final = WeakValueDictionary[str, threading.Lock]()
 async def _with_letters(request: Request, work: Callable[[DeadLetters], Result]) -> Result:
     """Runs blocking work with clients that have the visitor's rights."""
     admit_reader(request)
-    settings, until_s = visit_of(request).workspace.settings, time.monotonic() + SECONDS_MAX
+    settings = visit_of(request).workspace.settings
+    until_s = time.monotonic() + SECONDS_MAX
 
     def check_time() -> None:
         if time.monotonic() > until_s:
@@ -47,7 +48,8 @@ async def _with_letters(request: Request, work: Callable[[DeadLetters], Result])
 
 
 async def preview(request: Request) -> Response:
-    action, asked = request.path_params["action"], request.query_params.get("limit", "").strip()
+    action = request.path_params["action"]
+    asked = request.query_params.get("limit", "").strip()
     if action not in ("retry", "discard"):
         raise HTTPException(404)
     if asked and not (asked.isdecimal() and len(asked) < 10):
@@ -87,7 +89,8 @@ def _confirmed(form: FormData) -> Selection:
 
 
 async def _retry(request: Request, form: FormData) -> str:
-    only, skip_lost = _confirmed(form), "skip_lost" in form
+    only = _confirmed(form)
+    skip_lost = "skip_lost" in form
     lock = _RETRYING.setdefault(request.path_params["queue"], threading.Lock())
 
     def send_back(letters: DeadLetters) -> SentBack:

@@ -66,14 +66,17 @@ def new_offsets(
 
 
 async def group_page(request: Request) -> Response:
-    admin, group_id = visit_of(request).admin(), request.path_params["group"]
+    admin = visit_of(request).admin()
+    group_id = request.path_params["group"]
     try:
         group = (await admin.describe_consumer_groups([group_id]))[group_id]
     except GroupIdNotFoundError:
         group = None  # it may have offsets all the same
     if group is not None and group.type == SHARE:
         return RedirectResponse(f"{root_of(request)}/queues/{quote(group_id, safe='')}", 303)
-    reset, error, only = None, "", request.query_params.get("partition", "")
+    reset = None
+    error = ""
+    only = request.query_params.get("partition", "")
     try:
         reset = parse_reset(request.query_params)
     except ValueError as refused:

@@ -32,7 +32,8 @@ async def stream(request: Request) -> Response:
     workspace = visit_of(request).workspace
 
     async def lines() -> AsyncIterator[str]:
-        watcher, last = workspace.watcher, 0
+        watcher = workspace.watcher
+        last = 0
         async for _ in watcher.changes():
             new = [moment for moment in watcher.moments if moment.number > last][-_EVENTS_SHOWN:]
             last = new[-1].number if new else last
@@ -68,7 +69,8 @@ async def _act(request: Request, form: FormData) -> str:
     nodes = visit_of(request).workspace.nodes
     if not isinstance(nodes, FolderNodes):
         raise ValueError("only nodes that `klamm up` has started on this machine can be killed or paused here")
-    node, action = text_of(form, "node"), text_of(form, "action")
+    node = text_of(form, "node")
+    action = text_of(form, "action")
     return await asyncio.to_thread(nodes.act, action, node)
 
 

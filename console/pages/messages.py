@@ -70,11 +70,14 @@ async def unreadable_partitions(request: Request, name: str) -> frozenset[int]:
 
 
 async def page(request: Request) -> Response:
-    topic, scanned, error = request.path_params["topic"], Scanned(), ""
+    topic = request.path_params["topic"]
+    scanned = Scanned()
+    error = ""
     admit_reader(request)
     unreadable = await unreadable_partitions(request, topic)
     records: list[ShownRecord] = []
-    query, workspace = Query(topic), visit_of(request).workspace
+    query = Query(topic)
+    workspace = visit_of(request).workspace
     try:
         query = replace(_query(topic, request.query_params, _SHOWN_MAX), without=unreadable)
         records = [record async for record in search(workspace.settings, query, scanned, workspace.contents)]
@@ -110,7 +113,8 @@ async def _checked_query(request: Request, given: Mapping[str, str], limit_max: 
 
 async def live(request: Request) -> Response:
     """Streams server-sent events, each with the HTML of a new record."""
-    query, workspace = await _checked_query(request, request.query_params, _SHOWN_MAX), visit_of(request).workspace
+    query = await _checked_query(request, request.query_params, _SHOWN_MAX)
+    workspace = visit_of(request).workspace
 
     async def lines() -> AsyncIterator[str]:
         yield ": connected\n\n"
@@ -123,7 +127,8 @@ async def live(request: Request) -> Response:
 
 async def export(request: Request) -> Response:
     """Returns the records that a search finds, as a file. If any may be missing, its last line says why."""
-    kind, workspace = request.path_params["kind"], visit_of(request).workspace
+    kind = request.path_params["kind"]
+    workspace = visit_of(request).workspace
     query = await _checked_query(request, {**request.query_params, "limit": str(_EXPORTED_MAX)}, _EXPORTED_MAX)
 
     async def matches() -> AsyncIterator[ShownRecord | str]:
@@ -177,7 +182,8 @@ def _harmless(cell: str) -> str:
 
 async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes, str]:
     """Returns a typed key or value, and the name of the schema with which it was encoded."""
-    text, message = str(form.get(part, "")), str(form.get(f"{part}_message", "")).strip()
+    text = str(form.get(part, ""))
+    message = str(form.get(f"{part}_message", "")).strip()
     if "as_text" in form or (part == "key" and not text):
         return text.encode(), ""
     try:
@@ -188,7 +194,8 @@ async def _bytes_of(request: Request, form: FormData, part: Part) -> tuple[bytes
 
 async def _send(request: Request, form: FormData) -> str:
     partition = str(form.get("partition", "")).strip()
-    (key, _), (value, schema) = await _bytes_of(request, form, "key"), await _bytes_of(request, form, "value")
+    key, _ = await _bytes_of(request, form, "key")
+    value, schema = await _bytes_of(request, form, "value")
     async with AsyncProducer(**visit_of(request).workspace.settings) as producer:
         written = await producer.send_and_wait(
             request.path_params["topic"], value, key or None, partition=int(partition) if partition else None

@@ -30,7 +30,8 @@ LETTERS_MAX: Final = 20
 
 
 async def listing(request: Request) -> Response:
-    admin, wanted = visit_of(request).admin(), request.query_params.get("name", "")
+    admin = visit_of(request).admin()
+    wanted = request.query_params.get("name", "")
     groups = rows_of(request, [g for g in await admin.list_share_groups() if wanted.lower() in g.group_id.lower()])
     backlogs: dict[str, Backlog] = {}
     scheduled: dict[str, int | None] = {}
@@ -52,7 +53,8 @@ async def listing(request: Request) -> Response:
 
 
 async def queue_page(request: Request) -> Response:
-    admin, group_id = visit_of(request).admin(), request.path_params["group"]
+    admin = visit_of(request).admin()
+    group_id = request.path_params["group"]
     try:
         group = (await admin.describe_share_groups([group_id]))[group_id]
     except GroupIdNotFoundError:
@@ -65,7 +67,8 @@ async def queue_page(request: Request) -> Response:
     own = {entry.name for entry in (described or {}).get(resource, ()) if entry.source == "GROUP"}
     new_defaults = {name: shown_value(name, value) for name, value in DEFAULTS.items() if name not in own}
     letters: list[ShownRecord] = []
-    scanned, error = Scanned(), ""
+    scanned = Scanned()
+    error = ""
     try:
         letters = await _dead_letters(request, group_id, topic, scanned) if topic else []
     except KafkaError as refused:
@@ -97,13 +100,16 @@ async def _dead_letters(request: Request, group_id: str, topic: str, scanned: Sc
     :raises KafkaError: the topic is missing, or the visitor may not read it
     """
     admit_reader(request)
-    workspace, without = visit_of(request).workspace, await unreadable_partitions(request, topic)
+    workspace = visit_of(request).workspace
+    without = await unreadable_partitions(request, topic)
     query = Query(topic, without=without, limit=LETTERS_MAX, header=(dead_letter_headers.GROUP, group_id))
     return [record async for record in search(workspace.settings, query, scanned, workspace.contents)][::-1]
 
 
 async def _create(request: Request, form: FormData) -> str:
-    admin, name, topic = visit_of(request).admin(), text_of(form, "name"), str(form.get("topic", "")).strip()
+    admin = visit_of(request).admin()
+    name = text_of(form, "name")
+    topic = str(form.get("topic", "")).strip()
     if any(group.group_id == name for group in await admin.list_share_groups()):
         raise ValueError(f"the queue {name} exists already")
     await _settings(request, name)
@@ -112,7 +118,8 @@ async def _create(request: Request, form: FormData) -> str:
 
 
 async def _add_dead_letter_topic(request: Request, form: FormData) -> str:
-    admin, name = visit_of(request).admin(), text_of(form, "name")
+    admin = visit_of(request).admin()
+    name = text_of(form, "name")
     await admin.describe_share_groups([name])  # a queue that was deleted in the meantime must not come back
     if (await _settings(request, name)).get(DEAD_LETTER_TOPIC):
         raise ValueError(f"the queue {name} has got a dead-letter topic in the meantime")

@@ -32,7 +32,8 @@ async def _repair(request: Request, form: FormData) -> str:
     partition = TopicPartition(request.path_params["topic"], number_of(form, "partition"))
     if text_of(form, "confirmation") != partition.topic:
         raise ValueError("to confirm this, type the name of the topic")
-    faults, seen = (await admin.describe_cluster()).problems.faults, (*partition, form.get("message"))
+    faults = (await admin.describe_cluster()).problems.faults
+    seen = (*partition, form.get("message"))
     fault = next((fault for fault in faults if (fault.topic, fault.partition, fault.message) == seen), None)
     match fault and repair_of(fault):
         case "give-up":

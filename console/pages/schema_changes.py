@@ -63,9 +63,11 @@ async def try_version(request: Request) -> Response:
         check_form(visit_of(request), form)
         typed = {name: str(form.get(name, "")) for name in ("subject", "type", "schema", "references")}
         try:
-            trial, error = await _try(request, _Draft.of(form)), ""
+            trial = await _try(request, _Draft.of(form))
+            error = ""
         except (RegistryError, ValueError, OSError) as refused:
-            trial, error = None, str(refused)
+            trial = None
+            error = str(refused)
     return render(request, "schema_trial.html", typed=typed, trial=trial, error=error, types=list(SchemaType))
 
 
@@ -107,13 +109,16 @@ async def _register(request: Request, form: FormData) -> str:
 
 
 async def _delete(request: Request, form: FormData) -> str:
-    name, is_permanent = _subject_in(form), "permanent" in form
+    name = _subject_in(form)
+    is_permanent = "permanent" in form
     if text_of(form, "confirmation") != name.strip():
         raise ValueError("to delete, type the name of the subject")
-    path, what = path_of("subjects", name), f"The subject {name}"
+    path = path_of("subjects", name)
+    what = f"The subject {name}"
     if "version" in form:
         version = number_of(form, "version")
-        path, what = path + path_of("versions", version), f"Version {version} of {name}"
+        path = path + path_of("versions", version)
+        what = f"Version {version} of {name}"
     await registry_of(request).request("DELETE", path, permanent=is_permanent)
     return (
         f"{what} was deleted{' permanently.' if is_permanent else '. Records that were written with it stay readable.'}"
@@ -121,7 +126,8 @@ async def _delete(request: Request, form: FormData) -> str:
 
 
 async def _set_level(request: Request, form: FormData) -> str:
-    name, registry = _subject_in(form), registry_of(request)
+    name = _subject_in(form)
+    registry = registry_of(request)
     if "reset" in form:
         await registry.request("DELETE", path_of("config", name))
         return f"{name} has no compatibility settings of its own any more."

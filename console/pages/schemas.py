@@ -84,10 +84,12 @@ async def of_topic(request: Request, topic: str) -> list[str] | str | None:
 
 
 async def listing(request: Request) -> Response:
-    contents, given = visit_of(request).workspace.contents, request.query_params
+    contents = visit_of(request).workspace.contents
+    given = request.query_params
     if contents.registry is None:
         return render(request, "no_registry.html", decodes=contents.decodes_by_id)
-    wanted, context = given.get("name", ""), given.get("context", "")
+    wanted = given.get("name", "")
+    context = given.get("context", "")
     names = await contents.registry.ask(subject_names, "deleted" in given)
     context_by_name = {name: context_of(name) or _DEFAULT_CONTEXT for name in names}
     matching = [name for name in names if wanted.lower() in name.lower() and context in ("", context_by_name[name])]
@@ -111,13 +113,15 @@ def _version_in(request: Request, parameter: str) -> int | None:
 
 
 async def subject_page(request: Request) -> Response:
-    registry, name = registry_of(request), request.query_params.get("name", "")
+    registry = registry_of(request)
+    name = request.query_params.get("name", "")
     if not name:
         raise HTTPException(400, "The address names no subject.")
     subject = await registry.ask(describe_subject, name, _version_in(request, "version"))
     shown = subject.shown
     earlier = max((version for version in subject.versions if version < shown.version), default=None)
-    other, comparison = _version_in(request, "from") or earlier, None
+    other = _version_in(request, "from") or earlier
+    comparison = None
     if other is not None:
         old = await registry.ask(get_version, name, other)
         comparison = await compare(request, shown.schema, old.schema, lenient=subject.rules.is_lenient)

@@ -45,7 +45,8 @@ async def listing(request: Request) -> Response:
 
 
 def _resource(request: Request, configs: dict[str, str | None] | None = None) -> tuple[_Kind, ConfigResource]:
-    kind, name = _KINDS.get(request.path_params["kind"]), request.query_params.get("of", "")
+    kind = _KINDS.get(request.path_params["kind"])
+    name = request.query_params.get("of", "")
     if kind is None or not name:
         raise HTTPException(404, "Name a group or a broker.")
     return kind, ConfigResource(kind.resource_type, name, configs)

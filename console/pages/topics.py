@@ -24,14 +24,16 @@ from .repairs import repair_of
 
 
 async def _listed(request: Request) -> Rows[TopicInfo]:
-    wanted, internal = request.query_params.get("name", "").lower(), "internal" in request.query_params
+    wanted = request.query_params.get("name", "").lower()
+    internal = "internal" in request.query_params
     topics = await visit_of(request).admin().describe_topics()
     shown = (topic for topic in topics if internal or not (topic.is_system or topic.delays_for))
     return rows_of(request, [topic for topic in shown if wanted in topic.name.lower()])
 
 
 async def listing(request: Request) -> Response:
-    admin, topics = visit_of(request).admin(), await _listed(request)
+    admin = visit_of(request).admin()
+    topics = await _listed(request)
     offsets, sizes, readers = await asyncio.gather(
         offsets_of(admin, topics.items), sizes_of(admin, topics.items), readers_of(admin)
     )
@@ -66,7 +68,8 @@ def _lags(groups: Mapping[str, Committed], offsets: Offsets) -> list[tuple[str, 
 
 
 async def topic_page(request: Request) -> Response:
-    admin, name = visit_of(request).admin(), request.path_params["topic"]
+    admin = visit_of(request).admin()
+    name = request.path_params["topic"]
     (topic,) = await admin.describe_topics([name])
     partitions = rows_of(request, topic.partitions)
     offsets, sizes, readers, subjects = await asyncio.gather(
@@ -102,7 +105,8 @@ async def topic_page(request: Request) -> Response:
 
 
 async def verify_page(request: Request) -> Response:
-    verifier, name = visit_of(request).workspace.verifier, request.path_params["topic"]
+    verifier = visit_of(request).workspace.verifier
+    name = request.path_params["topic"]
     return render(request, "verify.html", name=name, verifier=verifier if verifier.topic == name else None)
 
 
@@ -130,13 +134,15 @@ async def _delete(request: Request, form: FormData) -> str:
 
 
 async def _add_partitions(request: Request, form: FormData) -> str:
-    name, count = request.path_params["topic"], number_of(form, "partitions")
+    name = request.path_params["topic"]
+    count = number_of(form, "partitions")
     await visit_of(request).admin().create_partitions({name: NewPartitions(count)})
     return f"The topic {name} has {count} partitions. Records with the same key may now go to another one."
 
 
 async def _configure(request: Request, form: FormData) -> str:
-    name, key = request.path_params["topic"], text_of(form, "setting")
+    name = request.path_params["topic"]
+    key = text_of(form, "setting")
     value = entered_value(key, form)
     await visit_of(request).admin().alter_configs([ConfigResource(ConfigResourceType.TOPIC, name, {key: value})])
     return f"{key} has its default again." if value is None else f"{key} is now {form.get('value') or 'empty'}."

@@ -19,7 +19,8 @@ _NOT_OPEN = ("Empty", "CompleteCommit", "CompleteAbort", "Dead")
 
 
 async def listing(request: Request) -> Response:
-    admin, wanted = visit_of(request).admin(), request.query_params.get("name", "")
+    admin = visit_of(request).admin()
+    wanted = request.query_params.get("name", "")
     listed = [
         transaction
         for transaction in await admin.list_transactions()
@@ -45,7 +46,8 @@ async def listing(request: Request) -> Response:
 
 
 async def _abort(request: Request, form: FormData) -> str:
-    admin, name = visit_of(request).admin(), str(form.get("transactional_id", ""))
+    admin = visit_of(request).admin()
+    name = str(form.get("transactional_id", ""))
     (owner,) = (await admin.describe_transactions([name])).values()  # fencing would create a missing one
     # The page may be old, and a producer that has gone on since then must not be stopped.
     if owner.transaction_start_time_ms != number_of(form, "since_ms") or owner.state != "Ongoing":
@@ -55,7 +57,8 @@ async def _abort(request: Request, form: FormData) -> str:
 
 
 async def _abort_hanging(request: Request, form: FormData) -> str:
-    admin, producer_id = visit_of(request).admin(), number_of(form, "producer_id")
+    admin = visit_of(request).admin()
+    producer_id = number_of(form, "producer_id")
     where = TopicPartition(text_of(form, "topic"), number_of(form, "partition"))
     open_transactions = await admin.list_open_transactions()
     try:

@@ -87,7 +87,8 @@ class Contents:
         A registry that is not known to have the cluster's users gets no visitor's password, and is only asked for the
         schemas of records.
         """
-        theirs, settings = copy.copy(self), self._registry_settings
+        theirs = copy.copy(self)
+        settings = self._registry_settings
         if settings is None or "@" in settings.url or not settings.has_cluster_users:
             theirs.registry = None
         else:

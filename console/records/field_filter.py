@@ -61,7 +61,9 @@ def parse_filter(text: str) -> tuple[Condition, ...]:
 
     :raises ValueError: the text has another form, or is too long
     """
-    text, position, conditions = text.strip(), 0, list[Condition]()
+    text = text.strip()
+    position = 0
+    conditions = list[Condition]()
     if len(text) > LENGTH_MAX:
         raise ValueError(f"A filter may have {LENGTH_MAX} characters.")
     while position < len(text):

@@ -105,12 +105,14 @@ class _Table:
 
 def _registry(content: Any, folder: Path) -> RegistrySettings:
     table = _Table("registry", content, {"url", "user", "password", "password_file", "ca_file", "cluster_users"})
-    url, password = table.text("url"), table.text("password", "")
+    url = table.text("url")
+    password = table.text("password", "")
     parse_urls(url)
     if file := table.text("password_file", ""):
         password = (folder / file).read_text(encoding="utf-8").strip()
     ca_file = str(folder / file) if (file := table.text("ca_file", "")) else None
-    user, is_trusted = table.text("user", ""), content.get("cluster_users", False)
+    user = table.text("user", "")
+    is_trusted = content.get("cluster_users", False)
     if not isinstance(is_trusted, bool) or (is_trusted and user):
         raise ValueError("registry: 'cluster_users' is true or false, and cannot be true beside 'user'")
     return RegistrySettings(url=url, user=user, password=password, ca_file=ca_file, has_cluster_users=is_trusted)

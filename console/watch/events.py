@@ -204,7 +204,8 @@ def _how(was: PartitionView, now: PartitionView, alive: set[int]) -> str:
 
 
 def _new_leader(how: str, was: object, leader: object, partitions: list[PartitionView]) -> Event:
-    names, epoch = _names(partitions), partitions[0].leader_epoch
+    names = _names(partitions)
+    epoch = partitions[0].leader_epoch
     if how == "none":
         return Event(
             "bad",
@@ -280,7 +281,8 @@ def _joined_isr(brokers: object, partitions: list[PartitionView]) -> Event:
 
 def _brokers_named(brokers: object) -> str:
     assert isinstance(brokers, tuple)
-    return f"broker{'s' * (len(brokers) > 1)} {' and '.join(map(str, brokers))}"
+    noun = "brokers" if len(brokers) > 1 else "broker"
+    return f"{noun} {' and '.join(map(str, brokers))}"
 
 
 def _names(partitions: list[PartitionView]) -> str:

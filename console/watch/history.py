@@ -86,10 +86,13 @@ class History:
         self._append(sample)
 
     def _append(self, sample: Sample) -> None:
-        last, self._last, times = self._last, sample, self.times_ms
+        last = self._last
+        self._last = sample
+        times = self.times_ms
         times.append(sample.time_ms)
         del times[: max(len(times) - POINTS_MAX, bisect_right(times, sample.time_ms - SPAN_MS))]
-        self.rates, total = {}, Rates()
+        self.rates = {}
+        total = Rates()
         if sample.topics is not None:
             self.rates = {name: _rates(topic, last, sample) for name, topic in sample.topics.items()}
             self.internal = {name for name, topic in sample.topics.items() if topic.is_system or topic.delays_for}
@@ -121,7 +124,8 @@ def _rates(topic: TopicInfo, last: Sample, sample: Sample) -> Rates:
 
     They are known only if the same leaders have counted the same topic all the time.
     """
-    before, leaders = (last.topics or {}).get(topic.name), _leaders(topic)
+    before = (last.topics or {}).get(topic.name)
+    leaders = _leaders(topic)
     if before is None or before.topic_id != topic.topic_id or _leaders(before) != leaders or not leaders:
         return Rates()
     parts = []

@@ -37,7 +37,8 @@ class Sampler:
 
     async def run(self) -> None:
         while True:
-            began_s, sample = time.monotonic(), Sample(round(time.time() * 1000))
+            began_s = time.monotonic()
+            sample = Sample(round(time.time() * 1000))
             with suppress(KafkaError, OSError, TimeoutError):
                 async with asyncio.timeout(_RESPONSE_S_MAX):
                     admin = self._admin()
@@ -55,7 +56,8 @@ class Sampler:
                 types = {group.group_id: group.type for group in await admin.list_consumer_groups(complete=True)}
             names = to_keep(self.group_types, [name for name in types if name not in self._refused_s], GROUPS_MAX)
             self.group_types = {name: types[name] for name in names}
-        lags, waiting = dict.fromkeys(self.group_types, Lag()), iter(tuple(self.group_types))
+        lags = dict.fromkeys(self.group_types, Lag())
+        waiting = iter(tuple(self.group_types))
         committed: dict[str, dict[TopicPartition, OffsetAndMetadata]] = {}
 
         async def ask_some() -> None:

@@ -141,7 +141,8 @@ class Watcher:
         if self._full_view is not None and (events := events_between(self._full_view, seen.full)):
             last = self.moments[-1].number if self.moments else 0
             self.moments.append(Moment(last + 1, seen.shown, tuple(events)))
-        self._full_view, self.view = seen.full, seen.shown
+        self._full_view = seen.full
+        self.view = seen.shown
 
     async def _look(self) -> _Seen:
         cluster = await self._metadata(self._nodes.processes())

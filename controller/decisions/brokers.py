@@ -133,7 +133,8 @@ def _worker_error(
     image: MetadataImage, command: command_pb2.RegisterBrokerCommand, existing: BrokerRegistration | None
 ) -> ItemError | None:
     """Replicas were placed by what is known of their brokers, so no registration may change that (rule 30)."""
-    broker_id, worker_of = BrokerId(command.broker_id), _worker_of(command)
+    broker_id = BrokerId(command.broker_id)
+    worker_of = _worker_of(command)
     problem = None
     if existing is not None:
         if existing.worker_of != worker_of:
@@ -385,7 +386,8 @@ def decide_set_broker_maintenance(
     changed = [replace(broker, in_maintenance=command.in_maintenance).to_record() for broker in meant]
     if not changed or not command.in_maintenance:
         return ControllerResult(tuple(changed), CommandResponse())
-    live, leaders = LiveBrokers.of(image.replay(changed, image.end_offset)), {broker.broker_id for broker in meant}
+    live = LiveBrokers.of(image.replay(changed, image.end_offset))
+    leaders = {broker.broker_id for broker in meant}
 
     def change(partition: PartitionImage, config: TopicConfig) -> PartitionChange | None:
         return PartitionChange(partition, live, config) if partition.leader in leaders else None

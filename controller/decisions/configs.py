@@ -232,7 +232,9 @@ def _new_value(
     key_check: KeyCheck,
 ) -> str | ItemError | None:
     """Returns the new value of the key; None for its default."""
-    kind, name, operation = resource.resource_type, config.name, config.operation
+    kind = resource.resource_type
+    name = config.name
+    operation = config.operation
     if operation not in _OPERATIONS:
         return ItemError(ErrorCode.INVALID_REQUEST, f"unknown operation {operation} on configuration {name}")
     if kind == CONFIG_RESOURCE_BROKER and resource.resource_name and name in CLUSTER_ONLY_KEYS:
@@ -243,7 +245,8 @@ def _new_value(
         return None  # even for an unknown key: Kafka's tools always remove throttles
     if not config.HasField("value"):
         return ItemError(ErrorCode.INVALID_REQUEST, f"configuration {name} needs a value")
-    value, known = config.value, key_check.known(kind, name)
+    value = config.value
+    known = key_check.known(kind, name)
     if kind == CONFIG_RESOURCE_BROKER and name in known:
         problem = scope_error(name, of_cluster=not resource.resource_name)
         if problem is not None:

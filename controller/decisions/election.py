@@ -213,7 +213,8 @@ class PartitionChange:
 
     def _set_evidence(self, target: _Target) -> None:
         """Keeps what the next comparison of logs needs. An unclean election makes all of it void."""
-        old, was = self.partition, self.partition.evidence
+        old = self.partition
+        was = self.partition.evidence
         uncompared = old.uncompared_replicas if self.uncompared_replicas is None else self.uncompared_replicas
         conflicting = old.conflicting_replicas if self.conflicting_replicas is None else self.conflicting_replicas
         if uncompared or conflicting:
@@ -381,7 +382,8 @@ class _Target:
             return
         isr = tuple(member for member in self.isr if member not in self.removing_replicas)
         if isr and set(self.target_replicas) <= set(isr):
-            self.replicas, self.isr = self.target_replicas, isr
+            self.replicas = self.target_replicas
+            self.isr = isr
             self.adding_replicas = self.removing_replicas = self.target_replicas = ()
             self.eligible_leader_replicas = ()  # all remaining replicas are in the ISR
 
@@ -442,7 +444,8 @@ def elect_by_logs(
     change: PartitionChange, result: command_pb2.LogElection, heard: AbstractSet[BrokerId]
 ) -> PartitionImage | None:
     """Completes an empty change with the result of a comparison, and builds it. None: the result is outdated."""
-    partition, isr = change.partition, broker_ids(result.isr)
+    partition = change.partition
+    isr = broker_ids(result.isr)
     if partition.leader is not None or partition.partition_epoch != result.partition_epoch:
         return None
     if not isr or not all(member in heard and member in partition.replicas for member in isr):
@@ -458,7 +461,8 @@ def elect_by_logs(
         return change.build()
     change.uncompared_replicas = uncompared
     change.conflicting_replicas = broker_ids(result.conflicting_replicas)
-    change.isr, change.comparison = tuple(replica for replica in partition.replicas if replica in isr), result
+    change.isr = tuple(replica for replica in partition.replicas if replica in isr)
+    change.comparison = result
     # A log that was compared, and differs, may lack committed records.
     change.eligible_leader_replicas = tuple(
         replica for replica in partition.eligible_leader_replicas if replica in uncompared

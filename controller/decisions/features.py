@@ -25,7 +25,9 @@ def update_problem(command: UpdateFeaturesCommand, image: MetadataImage, version
 
     `version_of_all` is the newest level that every controller supports.
     """
-    level, now, kind = command.metadata_version, image.metadata_version, command.upgrade_type or UPGRADE
+    level = command.metadata_version
+    now = image.metadata_version
+    kind = command.upgrade_type or UPGRADE
     if kind not in (UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE):
         return f"there is no upgrade type {kind}"
     if level == now:

@@ -16,7 +16,8 @@ from .result import ControllerResult
 
 def decide_elect_by_logs(image: MetadataImage, command: command_pb2.ElectByLogsCommand) -> ControllerResult:
     """Gives partitions without a leader the ISR that the comparison has found."""
-    live, rules = LiveBrokers.of(image), TopicRules(image)
+    live = LiveBrokers.of(image)
+    rules = TopicRules(image)
     heard = unchanged_brokers(command, live)
     records: list[MetadataRecord] = []
     for topic, partition, entry in named_partitions(image, command.partitions):
@@ -30,7 +31,8 @@ def decide_elect_by_logs(image: MetadataImage, command: command_pb2.ElectByLogsC
 
 def decide_depose_leaders(image: MetadataImage, command: command_pb2.DeposeLeadersCommand) -> ControllerResult:
     """Leaves partitions without a leader until their logs are compared."""
-    live, rules = LiveBrokers.of(image), TopicRules(image)
+    live = LiveBrokers.of(image)
+    rules = TopicRules(image)
     records: list[MetadataRecord] = []
     for topic, partition, entry in named_partitions(image, command.partitions):
         if entry.partition_epoch == partition.partition_epoch and live.can_depose(partition):

@@ -109,7 +109,8 @@ class ReplicaPlacer:
             self._candidates,
             key=lambda load: (load.away, load.leaders, load.preferred_elsewhere, load.replicas, load.rank),
         )
-        chosen, nodes = [leader], {leader.node_id}
+        chosen = [leader]
+        nodes = {leader.node_id}
         rack_use = {leader.rack: 1}
         while len(chosen) < replication_factor:
             follower = min(

@@ -64,7 +64,8 @@ def decide_complete_reassignments(
         return refused(error.error_code, error.message)
     if len(command.partitions) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
-    live, rules = LiveBrokers.of(image), TopicRules(image)
+    live = LiveBrokers.of(image)
+    rules = TopicRules(image)
     records: list[MetadataRecord] = []
     for topic, partition, entry in named_partitions(image, command.partitions):
         if entry.partition_epoch == partition.partition_epoch and command.broker_id in partition.target_replicas:

@@ -69,7 +69,8 @@ def untiered_records(image: MetadataImage, topic_name: str) -> list[MetadataReco
     """Returns the records that end a topic's tiering. They must be committed with the setting that ends it, because
     from then on the disks drop records without waiting for the bucket.
     """
-    topic, records = image.topics[topic_name], []
+    topic = image.topics[topic_name]
+    records = []
     for number in range(len(topic.partitions)):
         if (old := image.remote_log(TopicIdPartition(topic.topic_id, number))).is_tiered:
             records.append(MetadataRecord(remote_log=following(old)))

@@ -33,7 +33,8 @@ def decide_replica_conflict(image: MetadataImage, command: command_pb2.ReplicaCo
     if len(command.partitions) > ENTRIES_PER_COMMAND_MAX:
         return refused(ErrorCode.INVALID_REQUEST, f"at most {ENTRIES_PER_COMMAND_MAX} partitions in one request")
     sender = BrokerId(command.broker_id)
-    live, rules = LiveBrokers.of(image), TopicRules(image)
+    live = LiveBrokers.of(image)
+    rules = TopicRules(image)
     records: list[MetadataRecord] = []
     for topic, partition, entry in named_partitions(image, command.partitions):
         is_current = entry.leader_epoch == partition.leader_epoch and partition.leader not in (None, sender)
@@ -59,7 +60,8 @@ def _change(
     disproves = is_late and diverges and _lacked_epoch(entry) == partition.evidence.complete_leader_epoch
     change = PartitionChange(partition, live, config, disproves_completeness=disproves)
     if not is_replaced and live.can_depose(partition):
-        change.isr, change.deposes = (), True
+        change.isr = ()
+        change.deposes = True
         change.conflicting_replicas = conflicting if is_committed else None
     elif is_committed or disproves or (is_late and partition.evidence.is_unconfirmed):
         change.conflicting_replicas = conflicting

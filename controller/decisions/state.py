@@ -260,7 +260,9 @@ def _replay(image: MetadataImage, records: tuple[MetadataRecord, ...]) -> Metada
     """
     after = image.replay(records, MetadataOffset(image.end_offset + len(records)))
     # The records of a topic follow one another, so the topic is looked up only once.
-    topic_id_bytes, topic, previous_topic = b"", None, None
+    topic_id_bytes = b""
+    topic = None
+    previous_topic = None
     for record in records:
         if not record.HasField("partition"):
             continue
@@ -268,7 +270,8 @@ def _replay(image: MetadataImage, records: tuple[MetadataRecord, ...]) -> Metada
         if change.topic_id != topic_id_bytes:
             topic_id_bytes = change.topic_id
             topic_id = TopicId(bytes=topic_id_bytes)
-            topic, previous_topic = after.topic_by_id(topic_id), image.topic_by_id(topic_id)
+            topic = after.topic_by_id(topic_id)
+            previous_topic = image.topic_by_id(topic_id)
         if topic is None:
             raise InvariantError(f"topic {TopicId(bytes=topic_id_bytes)} changed and removed by one command")
         partition = topic.partitions[change.partition]

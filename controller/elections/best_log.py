@@ -36,7 +36,7 @@ class _Side(NamedTuple):
 
 
 def relevant_parts(partition: PartitionImage, logs: Logs) -> Logs:
-    """Returns the logs without the records that are known not to be committed, or that an unclean election discarded."""
+    """Returns the logs without records that are known not to be committed, or that an unclean election discarded."""
     uncommitted = partition.evidence.uncommitted_leader_epoch
     if uncommitted != NO_LEADER_EPOCH:
         logs = {replica: log.before_epoch(uncommitted) for replica, log in logs.items()}
@@ -54,7 +54,7 @@ def relevant_parts(partition: PartitionImage, logs: Logs) -> Logs:
 
 
 def is_overruled(partition: PartitionImage, replica: BrokerId, log: DescribedLog) -> bool:
-    """Returns True if this log may be from before the last unclean election, so that its high watermark proves nothing."""
+    """Returns True if this log may be from before the last unclean election, so its high watermark proves nothing."""
     return log.newest_epoch < partition.unclean_leader_epoch and not partition.is_holder(replica)
 
 

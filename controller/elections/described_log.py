@@ -33,7 +33,8 @@ class DescribedLog(NamedTuple):
     @classmethod
     def from_message(cls, log: ReplicaLog) -> DescribedLog:
         """Decodes a description. Entries that lack their epoch or their offset are ignored."""
-        epochs, starts = tuple(log.epochs[-_EPOCHS_MAX:]), tuple(log.epoch_start_offsets[-_EPOCHS_MAX:])
+        epochs = tuple(log.epochs[-_EPOCHS_MAX:])
+        starts = tuple(log.epoch_start_offsets[-_EPOCHS_MAX:])
         start, end = log.log_start_offset, log.log_end_offset
         newest = epochs[-1] if epochs else NONE_ID
         count = min(len(epochs), len(starts) if start == end else bisect_left(starts, end))

@@ -168,7 +168,8 @@ class Leaderless:
 
     def _may_all_have_lost_power(self) -> bool:
         """Returns True if a replica that was in sync is back from a power failure, and the ELR is silent."""
-        partition, live = self.partition, self.live
+        partition = self.partition
+        live = self.live
         if not live.active.union(live.shut_down, self.away).isdisjoint(partition.eligible_leader_replicas):
             return False
         return any(partition.is_holder(replica) or replica in self.lost_power for replica in self._candidates())
@@ -219,7 +220,8 @@ class Leaderless:
         """Returns True if nothing committed is lost by electing this replica, and not a log that may be another
         partition's.
         """
-        partition, log = self.partition, self.logs[replica]
+        partition = self.partition
+        log = self.logs[replica]
         committed = max(max(log.high_watermark, log.missing_up_to) for log in self.logs.values())
         is_complete = replica in partition.eligible_leader_replicas and log.log_end_offset >= committed
         return (is_complete and not partition.evidence.is_unconfirmed) or log.contains(self.logs[presumed])
@@ -254,7 +256,8 @@ class Leaderless:
 
         The logs in `best` differ only in records that are not committed.
         """
-        partition, logs = self.partition, self.logs
+        partition = self.partition
+        logs = self.logs
         usable = [replica for replica in best if replica not in self.failed] or best
         tips = {logs[replica].tip for replica in usable}
         if len(tips) > 1:
@@ -278,7 +281,8 @@ class Leaderless:
         """Returns the replicas that must not follow the new leader, because they would lose what is or may be
         committed.
         """
-        partition, elected = self.partition, self.logs[isr[0]]
+        partition = self.partition
+        elected = self.logs[isr[0]]
         is_reconsidered = partition.evidence.is_deposed and isr[0] != partition.last_known_leader
         relevant: Mapping[BrokerId, DescribedLog] = relevant_parts(partition, self.logs)
 

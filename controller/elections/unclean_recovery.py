@@ -126,7 +126,8 @@ class UncleanRecovery:
 
     def heartbeat(self, heartbeat: BrokerHeartbeat) -> None:
         """Takes what a heartbeat of the broker's current registration says."""
-        broker_id, broker_epoch = BrokerId(heartbeat.broker_id), heartbeat.broker_epoch
+        broker_id = BrokerId(heartbeat.broker_id)
+        broker_epoch = heartbeat.broker_epoch
         is_active = broker_id in self._live.active
         self._last_heard[broker_id] = self._image
         for entry in heartbeat.leaderless_logs:
@@ -182,7 +183,8 @@ class UncleanRecovery:
     def best_logs(self, asked: ElectLeadersCommand) -> ElectByLogsCommand:
         """Returns the best of the logs that are known now, for an unclean election that an operator has requested."""
         named = {(partition.topic, partition.partition) for partition in asked.partitions[:ENTRIES_PER_COMMAND_MAX]}
-        elections, rules = self._new_elections(), TopicRules(self._image)
+        elections = self._new_elections()
+        rules = TopicRules(self._image)
         for vacancy in self._vacancies.values():
             is_meant = asked.all_partitions or (vacancy.topic, vacancy.partition.partition) in named
             if is_meant and len(elections.partitions) < ENTRIES_PER_COMMAND_MAX:
@@ -195,7 +197,8 @@ class UncleanRecovery:
     # --- partitions without a leader -------------------------------------------------------------------------
 
     def _take_topic(self, topic: TopicImage) -> None:
-        topic_id, vacancies = topic.topic_id.bytes, self._vacancies
+        topic_id = topic.topic_id.bytes
+        vacancies = self._vacancies
         for partition in topic.partitions:
             if partition.evidence.is_unconfirmed or self._in_doubt:
                 self._show_doubt(topic.name, partition.partition, partition.replicas_in_doubt)
@@ -229,7 +232,8 @@ class UncleanRecovery:
             self._problems.note(vacancy.topic, key[1], ProblemKind.BEST_LOG_ELECTED, vacancy.result[1])
 
     def _elections(self, now_ms: int, alive: frozenset[BrokerId]) -> tuple[ElectByLogsCommand, list[_Vacancy]]:
-        elections, rules = self._new_elections(), TopicRules(self._image)
+        elections = self._new_elections()
+        rules = TopicRules(self._image)
         proposed: list[_Vacancy] = []
         for vacancy in self._vacancies.values():
             if vacancy.due_ms > now_ms:
@@ -256,10 +260,12 @@ class UncleanRecovery:
         return elections, proposed
 
     def _wait(self, vacancy: _Vacancy, wait: Wait, leaderless: Leaderless, now_ms: int) -> None:
-        waited_ms, vacancy.wait = leaderless.waited_ms, wait
+        waited_ms = leaderless.waited_ms
+        vacancy.wait = wait
         if waited_ms >= QUIET_MS or vacancy.is_shown:
             vacancy.is_shown = True
-            topic, number = vacancy.topic, vacancy.partition.partition
+            topic = vacancy.topic
+            number = vacancy.partition.partition
             message = why_it_waits(topic, number, wait, leaderless.logs)
             self._problems.report(topic, number, ProblemKind.ELECTION_WAITS, message)
         # The grace is among the limits, because it is the first to apply once an awaited broker has died.
@@ -269,7 +275,8 @@ class UncleanRecovery:
     def _end_wait(self, vacancy: _Vacancy) -> None:
         if vacancy.is_shown:
             self._problems.clear(vacancy.topic, vacancy.partition.partition, ProblemKind.ELECTION_WAITS)
-        vacancy.wait, vacancy.is_shown = None, False
+        vacancy.wait = None
+        vacancy.is_shown = False
 
     def _absent(self, vacancy: _Vacancy) -> set[BrokerId]:
         """Returns the replicas that count as if their brokers were down (rule 46)."""
@@ -295,7 +302,9 @@ class UncleanRecovery:
         return unclean if partition.eligible_leader_replicas else set()
 
     def _leaderless(self, vacancy: _Vacancy, rules: TopicRules) -> Leaderless:
-        partition, live, config = vacancy.partition, self._live, rules.of(vacancy.topic)
+        partition = vacancy.partition
+        live = self._live
+        config = rules.of(vacancy.topic)
         if vacancy.absent:
             live = live.without(self._absent(vacancy))
         logs: dict[BrokerId, DescribedLog] = {}
@@ -355,7 +364,8 @@ class UncleanRecovery:
     # --- leaders that their followers cannot reach -----------------------------------------------------------
 
     def _deposals(self, now_ms: int) -> DeposeLeadersCommand:
-        deposals, live = DeposeLeadersCommand(), self._live
+        deposals = DeposeLeadersCommand()
+        live = self._live
         unreachable = sorted(self._reachability.unreachable & live.active)
         self._show_unreachable(unreachable)
         self._deposed_ms = {key: at_ms for key, at_ms in self._deposed_ms.items() if now_ms - at_ms < DEPOSE_AGAIN_MS}

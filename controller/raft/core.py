@@ -269,7 +269,8 @@ class RaftCore:
 
     def _advance_transfer(self, transfer: LeadershipTransfer) -> None:
         """Sends TimeoutNow once the transferee is up to date, or aborts a transfer that has taken too long."""
-        now_ms, transferee = self._clock.monotonic_ms(), transfer.transferee
+        now_ms = self._clock.monotonic_ms()
+        transferee = transfer.transferee
         if now_ms >= transfer.deadline_ms:
             logger.warning("raft_hand_over_aborted node=%d to=%d term=%d", self._node_id, transferee, self.term)
             self._transfer = None
@@ -334,7 +335,8 @@ class RaftCore:
 
         :raises VoterChangeError: there is nothing to wait for
         """
-        change, library = pending.change, self._library
+        change = pending.change
+        library = self._library
         change.check(self.voters)
         node_id = change.voter.node_id
         if change.removes:
@@ -363,7 +365,8 @@ class RaftCore:
 
     def _caught_up(self, pending: _PendingChange) -> Voter | None:
         """Returns the new voter; None until it has copied the log. The last round must be shorter than an election."""
-        wanted, now_ms = pending.change.voter, self._clock.monotonic_ms()
+        wanted = pending.change.voter
+        now_ms = self._clock.monotonic_ms()
         observer = self.observers.get(wanted.node_id)
         if observer is None or (
             not pending.change.any_directory and observer.voter.directory_id != wanted.directory_id
@@ -391,7 +394,8 @@ class RaftCore:
         if observer.match_index < pending.target_index:
             return None
         if now_ms - pending.round_ms >= self._config.election_timeout_ms_min:
-            pending.target_index, pending.round_ms = self.commit_index, now_ms
+            pending.target_index = self.commit_index
+            pending.round_ms = now_ms
             return None
         own = observer.voter
         return replace(own, host=wanted.host or own.host, port=wanted.port or own.port)

@@ -109,7 +109,8 @@ class SpareSpace:
     def fill(self) -> None:
         """Takes the space, unless there is little left. Call it now and then."""
         with suppress(OSError):
-            space, status = _DISK.space(str(self._folder)), _DISK.status(self._path)
+            space = _DISK.space(str(self._folder))
+            status = _DISK.status(self._path)
             held_bytes = 0 if status is None else status.size
             if held_bytes >= self._size_bytes or (space is not None and space.free_bytes < 8 * self._size_bytes):
                 return

@@ -318,7 +318,8 @@ class HardenedRaft(RaftMessages):
             self._applier.leadership_lost()
 
     def _send_appends(self) -> None:
-        self._sent_index, self._sent_commit_index = self._journal.last_index, self.commit_index
+        self._sent_index = self._journal.last_index
+        self._sent_commit_index = self.commit_index
         self._commit_notice_at = float("inf")
         self._send_appends_to_voters()
         self._serve_observers()

@@ -181,7 +181,8 @@ class Journal(LibraryJournal):
         file = self._file_system.open(self._path)  # first: if that fails, closing must not write to what is closed
         self._file.close()
         self._file = file
-        self._entries, self._offsets = kept, offsets
+        self._entries = kept
+        self._offsets = offsets
         self._end = self._allocated = self._marked = len(data)
         self.voters.truncate_from(self.last_index + 1)
 

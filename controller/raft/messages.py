@@ -246,7 +246,8 @@ class RaftMessages(RaftReconfiguration):
         return True
 
     def _heard_leader(self) -> None:
-        self._leader_heard_at, self._campaigns = self._now(), 0
+        self._leader_heard_at = self._now()
+        self._campaigns = 0
         self._pre_vote.cancel()
 
     def _has_leader(self) -> bool:
@@ -265,7 +266,8 @@ class RaftMessages(RaftReconfiguration):
         )
         if not self.is_voter and not self._folder.is_learner:
             message.sender.CopyFrom(self._self.to_message())
-        now, said = self._now(), message.SerializeToString()
+        now = self._now()
+        said = message.SerializeToString()
         if (
             self._answered[1:] == (node.id, said)
             and now - self._answered[0] < self._config.heartbeat_interval_ms / 2000

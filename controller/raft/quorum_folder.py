@@ -246,7 +246,8 @@ class QuorumFolder:
             opened = cls(disk, folder, lock, properties)
             opened._open_journal()
             if properties.directory_id:
-                state, first_voters = FolderState.JOINED, tuple[NodeId, ...]()
+                state = FolderState.JOINED
+                first_voters = tuple[NodeId, ...]()
             else:
                 state = FolderState.LEARNER if opened.is_learner else FolderState.MEMBER
                 first_voters = properties.voters if properties.follows_log else tuple(sorted(voters))
@@ -273,7 +274,8 @@ class QuorumFolder:
     @property
     def participants(self) -> tuple[NodeId, ...]:
         """This controller, and all others that have taken part in the quorum, as far as this one knows."""
-        own, heard = self.properties.node_id, self.properties.heard
+        own = self.properties.node_id
+        heard = self.properties.heard
         return self.properties.voters if heard is None or own is None else (own, *heard)
 
     def note_heard(self, node_id: NodeId) -> None:

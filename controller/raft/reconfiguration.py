@@ -109,7 +109,8 @@ class RaftReconfiguration(LibraryNames):
         """Majorities are of these voters from now on."""
         before, self.voters = self.voters, voters
         others = {self._node_of(node_id) for node_id in voters.voters if node_id != self._self_id}
-        gone, new = self._other_nodes - others, others - self._other_nodes
+        gone = self._other_nodes - others
+        new = others - self._other_nodes
         self._other_nodes = others
         self._pre_vote = PreVote(len(voters.voters))
         for node in new:
@@ -166,7 +167,8 @@ class RaftReconfiguration(LibraryNames):
             self.observers[sender.node_id] = observer
             logger.info("observer_heard node=%d", sender.node_id)
             self._serve(node, observer)
-        observer.voter, observer.heard_at = sender, self._now()
+        observer.voter = sender
+        observer.heard_at = self._now()
 
     def _serve_observers(self) -> None:
         """Sends committed entries, or a heartbeat, to those who have answered the last ones."""
@@ -183,7 +185,8 @@ class RaftReconfiguration(LibraryNames):
         if observer is None or observer.voter.directory_id != response.directory_id:
             return  # it announces itself if it hears nothing
         observer.is_learner = bool(response.learner_id)
-        observer.heard_at, observer.asked_at = self._now(), float("-inf")
+        observer.heard_at = self._now()
+        observer.asked_at = float("-inf")
         observer.next_index = next_index
         if response.success:
             observer.match_index = max(observer.match_index, next_index - 1)
@@ -191,7 +194,8 @@ class RaftReconfiguration(LibraryNames):
             self._serve(node, observer)
 
     def _serve(self, node: Any, observer: Observer) -> None:
-        journal, commit_index = self._journal, self.commit_index
+        journal = self._journal
+        commit_index = self.commit_index
         observer.asked_at = self._now()
         message = {"type": "append_entries", "term": self.current_term, "commit_index": commit_index}
         previous_index = min(observer.next_index - 1, commit_index)
@@ -200,7 +204,8 @@ class RaftReconfiguration(LibraryNames):
             part = self._snapshots.getTransmissionData(node)
             self.send(node, message | {"serialized": part})  # type: ignore[attr-defined]
             return
-        entries, size_bytes = [], 0
+        entries = []
+        size_bytes = 0
         for index in range(previous_index + 1, commit_index + 1):
             entries.append(journal.entry_at(index))
             size_bytes += len(entries[-1][0])

@@ -43,7 +43,8 @@ class Snapshot:
 
     def encode(self) -> bytes:
         """Returns the content of the file."""
-        (before, before_index, before_term), (last, last_index, last_term) = self.previous, self.last
+        before, before_index, before_term = self.previous
+        last, last_index, last_term = self.last
         lengths = (before_index, before_term, len(before), last_index, last_term, len(last), len(self.state))
         body = _HEAD.pack(*lengths) + before + last + self.state + self.voters
         return MAGIC + _CRC.pack(zlib.crc32(body)) + body
@@ -100,13 +101,16 @@ class SnapshotAssembler:
         """Returns the snapshot if this part completes it and it is intact, otherwise None."""
         key = (sender, part.last_index, part.last_term, part.total_bytes)
         if part.offset == 0:
-            self._key, self._received = key, bytearray()
+            self._key = key
+            self._received = bytearray()
         if key != self._key or part.offset != len(self._received):
             return None
         self._received += part.data
         if len(self._received) < part.total_bytes:
             return None
-        data, self._key, self._received = bytes(self._received), None, bytearray()
+        data = bytes(self._received)
+        self._key = None
+        self._received = bytearray()
         snapshot = Snapshot.decode(data)
         if snapshot is None or (snapshot.last[1], snapshot.last[2]) != (part.last_index, part.last_term):
             logger.error("snapshot_received_corrupt last_index=%d bytes=%d", part.last_index, len(data))
@@ -218,7 +222,8 @@ class SnapshotStore:
         """Returns the next part for this node, whether it is the first, and whether it is the last."""
         sending = self._sending.get(transmissionID)
         if sending is None:
-            snapshot, self.is_check_due = self.newest, True
+            snapshot = self.newest
+            self.is_check_due = True
             if snapshot is None:
                 raise DataFolderError(
                     f"{self._path}: the snapshot is missing, and the journal does not go back to the start. {WAY_OUT}"

@@ -66,7 +66,8 @@ class GrpcRaftTransport(RaftServicer):
         """
         self._network = network
         self._clocks = clocks
-        self.sent, self.received = MessageCount(), MessageCount()
+        self.sent = MessageCount()
+        self.received = MessageCount()
         self._peers: dict[NodeId, Peer] = {}
         self._cluster_token: str | None = None
         self._on_message: Callable[[NodeId, RaftMessage], None] | None = None
@@ -261,7 +262,8 @@ def is_same_quorum(token: str, own_token: str) -> bool:
 
     Those that joined later name no voters; their log does.
     """
-    (quorum_id, _, voters), (own_quorum_id, _, own_voters) = token.rpartition("/"), own_token.rpartition("/")
+    quorum_id, _, voters = token.rpartition("/")
+    own_quorum_id, _, own_voters = own_token.rpartition("/")
     return quorum_id == own_quorum_id and (voters == own_voters or not voters or not own_voters)
 
 

@@ -150,7 +150,8 @@ class VoterChange:
 
         :raises VoterChangeError: the change makes no sense with these voters
         """
-        node_id, held = self.voter.node_id, voters.voters.get(self.voter.node_id)
+        node_id = self.voter.node_id
+        held = voters.voters.get(self.voter.node_id)
         if not self.removes:
             if held is not None:
                 hint = (

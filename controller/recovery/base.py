@@ -38,7 +38,7 @@ class Base:
         return position.controller_epoch < own.controller_epoch
 
     def explains(self, broker: BrokerSurvey) -> bool:
-        """Returns True if a log of this broker that the metadata lack was deleted or moved away, and not created later."""
+        """Returns True if a log of this broker that the metadata lack was deleted or moved away, not created later."""
         position = broker.position
         return (
             broker.HasField("position")

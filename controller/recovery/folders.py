@@ -53,12 +53,15 @@ def survey_controller(folder: ControllerFolder) -> ControllerSurvey:
     :raises DataFolderError: the folder is somebody else's
     :raises StateError: it was written by a version of Klamm that this one does not support
     """
-    disk, path = folder.disk, folder.path
+    disk = folder.disk
+    path = folder.path
     _check_owner(folder)
     survey = ControllerSurvey(controller_id=folder.voter.node_id)
     with suppress(DataFolderError):
         survey.term = VoteStore.open(disk, path).term
-    snapshot, entries, damage = None, list[Entry](), []
+    snapshot = None
+    entries = list[Entry]()
+    damage = []
     is_interrupted = RECOVERED in disk.names(path)
     try:
         data = read_or_refuse(disk, path / (RECOVERED if is_interrupted else SnapshotStore.FILE_NAME))
@@ -77,7 +80,9 @@ def survey_controller(folder: ControllerFolder) -> ControllerSurvey:
                 require_known(state.decision_version)
     elif entries and entries[-1][1] > index:
         damage.append("its journal does not go on from a snapshot")
-    survey.last_index, survey.last_term, survey.term = index, term, max(survey.term, term)
+    survey.last_index = index
+    survey.last_term = term
+    survey.term = max(survey.term, term)
     survey.state = state.snapshot() if state.image.cluster_id else b""
     survey.damage = "; ".join(damage)
     return survey

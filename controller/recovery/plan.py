@@ -82,7 +82,8 @@ def plan_recovery(
     _refuse_forks(brokers)
     base = choose_base(cluster_id, brokers, survey.controllers)
     topics = recover_topics(base, brokers)
-    old, logs = base.image, [log for broker in brokers for log in broker.logs]
+    old = base.image
+    logs = [log for broker in brokers for log in broker.logs]
     positions = [broker.position for broker in brokers]
     offset = OFFSET_MARGIN + max(
         old.end_offset,

@@ -118,7 +118,8 @@ def _partitions(
     with_all_disks = {broker.broker_id for broker in brokers if not broker.lacks_log_dir}
     partitions = []
     for number in range(count):
-        name, partition_logs = f"{topic.name}-{number}", by_number.get(number, [])
+        name = f"{topic.name}-{number}"
+        partition_logs = by_number.get(number, [])
         holders = sorted(log.broker_id for log in partition_logs)
         surveyed = with_all_disks.union(holders)  # the log of any other broker may be on a disk that was not read
         if not partition_logs:
@@ -163,9 +164,11 @@ def _for_comparison(
     holders = tuple(replica for replica in partition.replicas if replica in with_log)
     last_holders = tuple(replica for replica in partition.replicas if replica in partition.last_holders)
     if last_holders and surveyed.isdisjoint(last_holders):
-        holders, missing = last_holders, ()
+        holders = last_holders
+        missing = ()
     elif not holders:
-        holders, missing = missing or partition.replicas, ()
+        holders = missing or partition.replicas
+        missing = ()
     elif is_current:
         holders = tuple(replica for replica in holders if replica in last_holders) or holders
     return replace(

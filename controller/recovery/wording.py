@@ -15,7 +15,9 @@ _NAMES_SHOWN: Final = 20
 
 def describe_plan(plan: RecoveryPlan, survey: Survey, voters: Sequence[int]) -> list[str]:
     """Returns one paragraph for each thing that the operator should know. `voters` are the controllers afterwards."""
-    image, base, topics = plan.state.image, plan.base, plan.topics
+    image = plan.state.image
+    base = plan.base
+    topics = plan.topics
     lines = [f"Cluster {image.cluster_id}, topics: {len(image.topics)}, partitions: {image.partition_count}."]
     lines += [
         f"Controller {controller.controller_id}: {controller.damage}."
@@ -73,19 +75,22 @@ def _without_enough_replicas(plan: RecoveryPlan) -> list[str]:
 
     The high watermark of these topics cannot move, so what a killed broker had not checkpointed stays hidden.
     """
-    rules, missing = TopicRules(plan.state.image), set(plan.missing_brokers)
-    stalled = {
-        topic.name
-        for topic, partition in (plan.state.image.partitions() if missing else ())
-        if 0
-        < len(set(partition.replicas) - missing)
-        < rules.of(topic.name).effective_min_insync_replicas(len(partition.replicas))
-    }
+    rules = TopicRules(plan.state.image)
+    missing = set(plan.missing_brokers)
+    if not missing:
+        return []
+    stalled = set()
+    for topic, partition in plan.state.image.partitions():
+        remaining = len(set(partition.replicas) - missing)
+        needed = rules.of(topic.name).effective_min_insync_replicas(len(partition.replicas))
+        if 0 < remaining < needed:
+            stalled.add(topic.name)
     return sorted(stalled)
 
 
 def _doubts(plan: RecoveryPlan) -> Iterator[str]:
-    old, recovery = plan.base.image, plan.state.image.recovery
+    old = plan.base.image
+    recovery = plan.state.image.recovery
     if recovery.unset_topics:
         yield (
             "These topics may have lost settings, so they delete and compact nothing until you set them again: "

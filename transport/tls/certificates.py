@@ -131,8 +131,11 @@ class Certificates:
     def adopt(self, other: Certificates) -> None:
         """Uses the files and the certificates of `other` from now on, for those who cannot be given another object."""
         with self._lock:
-            self._files, self._check, self._texts = other._files, other._check, other._texts
-            self._current, self._last_error = other._current, ""
+            self._files = other._files
+            self._check = other._check
+            self._texts = other._texts
+            self._current = other._current
+            self._last_error = ""
 
     @property
     def name(self) -> str:
@@ -195,7 +198,8 @@ class Certificates:
         from .java_stores import key_store_as_pem, trust_store_as_pem
         from .pem import read_key_store, read_trust_store  # first by the constructor, and never without TLS
 
-        files, now_s = self._files, self._now_s()
+        files = self._files
+        now_s = self._now_s()
 
         def key_store() -> KeyStore:
             text = key_store_as_pem(texts[0], files.key_store_password, files.key_password)

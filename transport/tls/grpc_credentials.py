@@ -38,7 +38,7 @@ def server_credentials(certificates: Certificates, *, require_client: bool) -> g
     def fetch() -> grpc.ServerCertificateConfiguration | None:
         """Returns the configuration for new certificates, or None to keep the old ones.
 
-        gRPC asks at each new connection, from its own threads. None: nothing has changed.
+        gRPC asks at each new connection, from its own threads.
         """
         nonlocal given
         newest = certificates.current
@@ -60,7 +60,8 @@ def channel_credentials(stores: TlsStores, token: str | None = None) -> grpc.Cha
     """Returns credentials for one channel. It checks the server's certificate and the name of its host, and adds
     `token` to each call.
     """
-    key_store, trust_store = stores.key_store, stores.trust_store
+    key_store = stores.key_store
+    trust_store = stores.trust_store
     tls = grpc.ssl_channel_credentials(
         root_certificates=None if trust_store is None else trust_store.certificates,
         private_key=None if key_store is None else key_store.private_key,
@@ -70,7 +71,8 @@ def channel_credentials(stores: TlsStores, token: str | None = None) -> grpc.Cha
 
 
 def _configuration(stores: TlsStores, require_client: bool) -> grpc.ServerCertificateConfiguration:
-    key_store, trust_store = stores.key_store, stores.trust_store
+    key_store = stores.key_store
+    trust_store = stores.trust_store
     check_key(stores)
     if key_store is None:
         raise KafkaConfigurationError("a server needs a private key and a certificate; set ssl.keystore.location")

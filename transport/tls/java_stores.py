@@ -150,7 +150,8 @@ def _read_jks(data: bytes, password: str | None) -> _Store:
 
     As in Java, the store can be read without its password, which only proves that it is unchanged.
     """
-    content, digest = data[:-_DIGEST_BYTES], data[-_DIGEST_BYTES:]
+    content = data[:-_DIGEST_BYTES]
+    digest = data[-_DIGEST_BYTES:]
     if password and not hmac.compare_digest(digest, _digest(password, _INTEGRITY_SALT + content)):
         raise ValueError("wrong password")
     reader = _Reader(content[len(_JKS) :])
@@ -161,7 +162,8 @@ def _read_jks(data: bytes, password: str | None) -> _Store:
             reader.with_length(2)
         return reader.with_length()
 
-    keys, trusted = [], []
+    keys = []
+    trusted = []
     for _ in range(reader.number()):
         kind = reader.number()
         reader.with_length(2)  # its alias
@@ -185,7 +187,9 @@ def _decrypt_jks_key(wrapped: bytes, password: str) -> bytes:
         _, text = der_elements(content)
     except ValueError:
         raise KafkaConfigurationError("the private key is damaged") from None
-    block, encrypted, check = text[:_DIGEST_BYTES], text[_DIGEST_BYTES:-_DIGEST_BYTES], text[-_DIGEST_BYTES:]
+    block = text[:_DIGEST_BYTES]
+    encrypted = text[_DIGEST_BYTES:-_DIGEST_BYTES]
+    check = text[-_DIGEST_BYTES:]
     stream = bytearray()
     while len(stream) < len(encrypted):
         block = _digest(password, block)

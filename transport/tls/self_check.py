@@ -30,7 +30,8 @@ def check_trust(stores: TlsStores) -> None:
         context.verify_mode = ssl.CERT_REQUIRED
         load_stores(context, stores)
         sides.append(context)
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     server = sides[0].wrap_bio(to_server, to_client, server_side=True)
     client = sides[1].wrap_bio(to_client, to_server)
     waiting: list[Callable[[], None]] = [client.do_handshake, server.do_handshake]
@@ -56,7 +57,8 @@ def for_same_subject(stores: TlsStores) -> TlsStores:
     Without key identifiers, OpenSSL and gRPC take such a certificate for a self-signed one, which Java does not. gRPC
     looks at only one trusted certificate of each subject, so it cannot have both.
     """
-    own, trust = stores.key_store, stores.trust_store
+    own = stores.key_store
+    trust = stores.trust_store
     if own is None or trust is None or own.names.subject not in trust.subjects:
         return stores
     with suppress(KafkaConfigurationError):

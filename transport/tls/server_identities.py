@@ -90,7 +90,8 @@ class ServerIdentities:
                 socket.create_connection((host.strip("[]"), int(port)), _TIMEOUT_S) as plain,
                 self._newest_context().wrap_socket(plain) as connection,
             ):
-                name, certificate = _name_in(connection.getpeercert()), connection.getpeercert(binary_form=True)
+                name = _name_in(connection.getpeercert())
+                certificate = connection.getpeercert(binary_form=True)
             if certificate:
                 self._identities[address] = ServerIdentity(name, certificate)
                 self._confirmed.add(address)

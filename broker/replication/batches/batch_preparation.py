@@ -114,7 +114,8 @@ class BatchPreparation:
 
         :raises KafkaError: for the same reasons.
         """
-        header, config = unprepared.header, unprepared.config
+        header = unprepared.header
+        config = unprepared.config
         has_codec = header.compression or needs_recompression(header, config.compression_type)
         async with self._one_at_a_time if has_codec or header.size_bytes > USUAL_BATCH_BYTES_MAX else nullcontext():
             steps = _steps(unprepared.records, header, config, unprepared.wall_ms)

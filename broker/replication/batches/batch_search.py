@@ -76,7 +76,9 @@ class BatchSearch:
 
         :raises KafkaError: see `first_record_at`.
         """
-        header, timestamp_ms, offset_min = unsearched.header, unsearched.timestamp_ms, unsearched.offset_min
+        header = unsearched.header
+        timestamp_ms = unsearched.timestamp_ms
+        offset_min = unsearched.offset_min
         timed_offset = None
         records = await in_thread(lambda: records_of(unsearched.batch, header))
         for timed_offset in search(header, records, timestamp_ms, offset_min):

@@ -50,7 +50,9 @@ def prepare_in_line(
             return None
         position, end = 0, len(plain)
     elif start is None or header.batch_length < _COPIED_BYTES_MAX or IS_COMPILED:
-        plain, position, end = bytes(records), HEADER_SIZE, len(records)
+        plain = bytes(records)
+        position = HEADER_SIZE
+        end = len(records)
     else:
         plain, position, end = _in_place(records, start)
     check = RecordCheck(plain, header.record_count, position, end)

@@ -58,7 +58,8 @@ def find_errors(records: bytes, header: RecordBatchHeader, config: TopicConfig, 
     """
     if header.attributes & DELETE_HORIZON_FLAG:
         raise InvalidRecordError("clients cannot set the delete horizon of a batch")
-    needs_key, keeps_time = config.compacted, not config.log_append_time
+    needs_key = config.compacted
+    keeps_time = not config.log_append_time
     sets_append_time = config.log_append_time and bool(header.attributes & LOG_APPEND_TIME_FLAG)
     oldest_ms = wall_ms - config.message_timestamp_before_max_ms
     newest_ms = min(wall_ms + config.message_timestamp_after_max_ms, TIMESTAMP_MAX)

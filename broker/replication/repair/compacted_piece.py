@@ -40,7 +40,7 @@ async def fits_removals(log: PartitionLog, damaged: DamagedRange, piece: Piece) 
 
 
 async def _has_open_transaction(log: PartitionLog, end_offset: Offset) -> bool:
-    """Returns True if a transaction has a batch before `end_offset`, and no marker; or if damage hides whether one has."""
+    """Returns True if a transaction has a batch before `end_offset` and no marker, or if damage may hide one."""
     producers: set[int] = set()
     offset = 0
     while not log.closed and (offset := max(offset, log.log_start_offset)) < min(end_offset, log.log_end_offset):

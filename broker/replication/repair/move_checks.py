@@ -118,7 +118,8 @@ class MoveChecks:
         command = CompleteReassignmentsCommand(broker_id=self._broker_id, broker_epoch=broker_epoch)
         asked: list[object] = []
         for partition in replicas:
-            partition_image, log = self._awaited(partition), partition.log
+            partition_image = self._awaited(partition)
+            log = partition.log
             if partition_image is not None and partition in self._checked and not log.damage and log.failure is None:
                 topic_id, number = partition.key
                 command.partitions.add(

@@ -196,7 +196,7 @@ class Repairs:
     # -- the other replicas
 
     def _peers(self, partition: Partition) -> list[BrokerId]:
-        """Returns the other replicas, with those first that are most likely to answer, and followers before the leader."""
+        """Returns the other replicas: first those most likely to answer, and followers before the leader."""
         image = self._image()
         partition_image = image.partition(partition.topic_id_partition.topic_id, partition.key[1])
         if partition_image is None:
@@ -228,7 +228,8 @@ class Repairs:
                 await self._hand_over(partition)
 
     async def _hand_over_old_segments(self, partition: Partition) -> None:
-        problems, name = partition.host.problems, partition.log.topic_partition
+        problems = partition.host.problems
+        name = partition.log.topic_partition
         while self._may_be_replaced(partition):
             problems.report(*name, ProblemKind.LOG_OUTDATED, _OLD_SEGMENTS_LEAD)
             is_asked = await self._hand_over(partition)
@@ -242,7 +243,8 @@ class Repairs:
 
         If none can be, it loses its mark.
         """
-        leader, state = partition.leader, partition.log.state
+        leader = partition.leader
+        state = partition.log.state
         if leader is None or partition.closed is not None or not state.has_old_segments:
             return False
         if partition.compaction.copied_by.issuperset(leader.state.followers):
@@ -252,7 +254,8 @@ class Repairs:
 
     async def _hand_over(self, partition: Partition) -> bool:
         """Returns True if the controllers were asked to let a replica lead that is in sync and intact."""
-        leader, log = partition.leader, partition.log
+        leader = partition.leader
+        log = partition.log
         if leader is None:
             return False
         others = leader.state.isr.committed - {self._broker_id} - self._full_brokers()
@@ -296,11 +299,14 @@ class Repairs:
     def _report(self, partition: Partition, running: _Running) -> None:
         if partition.closed is not None:
             return
-        damage, problems, name = partition.log.damage, partition.host.problems, (partition.topic, partition.key[1])
+        damage = partition.log.damage
+        problems = partition.host.problems
+        name = (partition.topic, partition.key[1])
         ranges = damage.ranges
         lost = [damaged for damaged in ranges if damaged in damage.unrepairable]
         waiting = [damaged for damaged in ranges if damaged not in damage.unrepairable]
-        move = " A move of the partition waits until a replica that stays is intact." * self._is_target(partition)
+        is_target = self._is_target(partition)
+        move = " A move of the partition waits until a replica that stays is intact." if is_target else ""
         if lost:
             message = f"{_described(lost)}, and {_what_is_left(name, running.repair.with_unfit_copy)}{move}"
             problems.report(
@@ -343,6 +349,7 @@ def _what_is_left(name: tuple[str, int], with_unfit_copy: set[BrokerId]) -> str:
 
 def _described(ranges: list[DamagedRange]) -> str:
     first = ranges[0]
-    more = f", as in {len(ranges) - 1} more place{'s' * (len(ranges) > 2)}" if len(ranges) > 1 else ""
+    noun = "places" if len(ranges) > 2 else "place"
+    more = f", as in {len(ranges) - 1} more {noun}" if len(ranges) > 1 else ""
     file = file_name(first.segment, LOG_SUFFIX)
     return f"Offsets {first.first_offset} to {first.end_offset - 1} cannot be read ({file}: {first.reason}){more}"

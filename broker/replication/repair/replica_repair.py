@@ -50,7 +50,9 @@ class ReplicaRepair:
 
     async def attempt(self, peers: Sequence[BrokerId], *, gives_up: bool = False) -> list[tuple[int, int]]:
         """Repairs what `peers` have. `gives_up`: what they lack becomes empty offsets, which are returned."""
-        log, damage, clock = self._log, self._log.damage, self._partition.host.clock
+        log = self._log
+        damage = self._log.damage
+        clock = self._partition.host.clock
         self.silent.clear()
         with_unfit_copy: set[BrokerId] = set()
         given_up: list[tuple[int, int]] = []
@@ -75,7 +77,8 @@ class ReplicaRepair:
                     lacked.add(rest)
                     with_unfit_copy.update(self._unfit)
             offset = next_range.end_offset
-        damage.unrepairable, self.with_unfit_copy = frozenset(lacked), with_unfit_copy
+        damage.unrepairable = frozenset(lacked)
+        self.with_unfit_copy = with_unfit_copy
         if damage.lacks_state and not damage.ranges:
             first_offset, end_offset = self._writer.state_span()
             await scrub_log(log, first_offset=first_offset, end_offset=end_offset)
@@ -83,7 +86,8 @@ class ReplicaRepair:
         return given_up
 
     def _examined(self, damaged: DamagedRange) -> DamagedRange | None:
-        log, offset = self._log, max(damaged.first_offset, self._log.log_start_offset)
+        log = self._log
+        offset = max(damaged.first_offset, self._log.log_start_offset)
         if damaged.end_position - damaged.position <= _EXAMINED_BYTES_MAX:
             try:
                 log.damage.examine(offset)
@@ -95,12 +99,16 @@ class ReplicaRepair:
         self, damaged: DamagedRange, peers: Sequence[BrokerId], given_up: list[tuple[int, int]] | None
     ) -> DamagedRange | None:
         """Returns the rest of the range, if no peer that answers has its first batch."""
-        log, first_offset, size_bytes = self._log, damaged.first_offset, 0
+        log = self._log
+        first_offset = damaged.first_offset
+        size_bytes = 0
         sources: set[BrokerId] = set()
         rest: DamagedRange | None = damaged
-        lacked, has_records = None, False
+        lacked = None
+        has_records = False
         while rest is not None and lacked is None:
-            truncations, offset = log.truncations, max(rest.first_offset, log.log_start_offset)
+            truncations = log.truncations
+            offset = max(rest.first_offset, log.log_start_offset)
             piece = await self._gather(offset, rest, peers, sources, takes_any=given_up is not None)
             if log.truncations != truncations or rest not in log.damage.ranges:
                 break
@@ -130,7 +138,8 @@ class ReplicaRepair:
         """Returns the batches from `offset` on that the first peer with any has. `takes_any`: even if compaction has
         removed what they need, or what this log needs of them. That is still more than empty offsets are.
         """
-        self._others_from, end_offset = NONE_ID, damaged.end_offset
+        self._others_from = NONE_ID
+        end_offset = damaged.end_offset
         self._unfit.clear()
         for peer in peers:
             piece = await self._fetch(peer, offset, end_offset)
@@ -153,7 +162,8 @@ class ReplicaRepair:
     async def _fetch(self, peer: BrokerId, offset: int, end_offset: int) -> Piece | None:
         if peer in self.silent:
             return None
-        log, (topic_id, number) = self._log, self._partition.key
+        log = self._log
+        topic_id, number = self._partition.key
         anchor = self._anchor(end_offset)
         epoch = log.epoch_cache.epoch_for_offset(anchor)
         request = FetchRangeRequest(
@@ -237,4 +247,5 @@ class ReplicaRepair:
 
 def brokers_named(brokers: set[BrokerId]) -> str:
     """Returns a text such as "broker 2" or "brokers 2, 3"."""
-    return f"broker{'s' * (len(brokers) > 1)} {', '.join(map(str, sorted(brokers)))}"
+    noun = "brokers" if len(brokers) > 1 else "broker"
+    return f"{noun} {', '.join(map(str, sorted(brokers)))}"

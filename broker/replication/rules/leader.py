@@ -236,7 +236,8 @@ class LeaderState:
             follower.target_ms = None
         # Outside the ISR it must reach the target with one fetch, because the high watermark then waits for it.
         if follower.target_ms is None or broker_id not in self.isr.maximal:
-            follower.target_ms, follower.target_offset = now_ms, self.log_end_offset
+            follower.target_ms = now_ms
+            follower.target_offset = self.log_end_offset
         follower.silent = False
         follower.log_end_offset = fetch_offset
         follower.broker_epoch = broker_epoch
@@ -327,7 +328,7 @@ class LeaderState:
         return (HighWatermarkAdvanced(committed),)
 
     def _waits_for(self, follower: FollowerProgress, now_ms: int) -> bool:
-        """Returns True if a follower outside the ISR is so close that running ahead of it could keep it out for good."""
+        """Returns True if a follower outside the ISR is so close that running ahead could keep it out for good."""
         return follower.caught_up(self.log_end_offset, now_ms, self._lag_time_max_ms) and self._eligible(follower)
 
     def _eligible(self, follower: FollowerProgress) -> bool:

@@ -72,7 +72,8 @@ class FailedReplicas:
                 )
                 entry.offline = replica.is_offline
                 if isinstance(replica, MissingReplica) and replica.is_lost:
-                    entry.log_lost, entry.even_if_last_copy = True, replica.even_if_last
+                    entry.log_lost = True
+                    entry.even_if_last_copy = replica.even_if_last
                 asked.append(_Asked(replica, leader_epoch, disk_full))
         return Command(replica_failed=failed), asked
 

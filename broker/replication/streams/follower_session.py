@@ -167,4 +167,5 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
         position.is_recopying = True
     # An electable replica holds every committed record; see `Partition.apply_leader_response`.
     if last_epoch is not None and log.state.cleaned_by > log.log_end_offset and not partition.electable:
-        position.cleaned_by, position.cleaned_by_epoch = log.state.cleaned_by, log.state.cleaned_by_epoch
+        position.cleaned_by = log.state.cleaned_by
+        position.cleaned_by_epoch = log.state.cleaned_by_epoch

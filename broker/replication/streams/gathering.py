@@ -38,16 +38,22 @@ class Gathering:
 
     def sent(self, leaders: Iterable[LeaderReplica], size_bytes: int, now_ms: int) -> None:
         """Notes that a message has gone out, with records of these partitions."""
-        before, total, most = self._last, 0, 0
+        before = self._last
+        total = 0
+        most = 0
         self._last = {}
         if size_bytes >= BYTES_MIN:
             for leader in leaders:
-                produced, earlier = leader.produced_batches, before.get(leader.key)
+                produced = leader.produced_batches
+                earlier = before.get(leader.key)
                 self._last[leader.key] = (leader, produced)
                 count = produced - earlier[1] if earlier is not None and earlier[0] is leader else 1
-                total, most = total + count, max(most, count)
+                total = total + count
+                most = max(most, count)
         self._awaited = total - total // 8 if most >= BATCHES_MIN else 0
-        self._sent_ms, self._wait_ms, self._due_ms = now_ms, 0, None
+        self._sent_ms = now_ms
+        self._wait_ms = 0
+        self._due_ms = None
 
     def answered(self, now_ms: int) -> None:
         """Notes that the follower has answered for all partitions of the message."""

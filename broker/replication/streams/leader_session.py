@@ -163,7 +163,8 @@ class LeaderSession:
     def receive(self, request: ReplicaFetchRequest) -> None:
         """Positions and credit from the follower."""
         self._credit_bytes += request.credit_bytes
-        now_ms, was_unanswered = self._clock.monotonic_ms(), bool(self._unanswered)
+        now_ms = self._clock.monotonic_ms()
+        was_unanswered = bool(self._unanswered)
         for position in request.positions:
             key = (position.topic_id, position.partition)
             self._unanswered.discard(key)
@@ -336,7 +337,7 @@ class LeaderSession:
             self._wake()
 
     def next_response(self) -> bytes | None:
-        """Returns the next `ReplicaFetchResponse`, encoded; None if there is none, no credit is left, or it must wait."""
+        """Returns the next encoded `ReplicaFetchResponse`; None if there is none, it lacks credit, or must wait."""
         if not self._ready or self._credit_bytes <= 0:
             return None
         now_ms = self._clock.monotonic_ms()
@@ -410,7 +411,8 @@ class LeaderSession:
 
     def _rests(self, partition: Partition, position: Position) -> bool:
         """Lets a throttled position rest, unless there is something else to tell it than records."""
-        key, leader = partition.key, self._leader_for(partition, position)
+        key = partition.key
+        leader = self._leader_for(partition, position)
         if (
             leader is None
             or position.is_recopying
@@ -536,7 +538,9 @@ def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Po
 
     It gets the producers' state from this leader, so that this works while the bucket is down.
     """
-    leader, log, end_offset = partition.leader, partition.log, partition.follower_start
+    leader = partition.leader
+    log = partition.log
+    end_offset = partition.follower_start
     is_empty = position.log_start_offset == position.fetch_offset
     if leader is None or not (is_empty or position.fetch_offset < log.log_start_offset):
         return None
@@ -592,7 +596,8 @@ def _may_have_parted(partition: Partition, position: Position, broker_id: Broker
 
     The follower's last epoch is then older than all that are known. What it has may never have been committed.
     """
-    earliest, leader = partition.log.epoch_cache.earliest_epoch, partition.leader
+    earliest = partition.log.epoch_cache.earliest_epoch
+    leader = partition.leader
     follower = None if leader is None else leader.state.followers.get(broker_id)
     return (
         position.last_fetched_epoch is not None

@@ -78,7 +78,8 @@ class _OpenStream:
             if self._wakes_at <= wake_at:
                 return
             self._timer.cancel()
-        self._timer, self._wakes_at = loop.call_at(wake_at, self._release), wake_at
+        self._timer = loop.call_at(wake_at, self._release)
+        self._wakes_at = wake_at
 
     def _release(self) -> None:
         self._timer = None
@@ -135,7 +136,8 @@ class ReplicationStreams:
         first = await stream.read()
         if first is None:
             return
-        broker_id, broker_epoch = BrokerId(first.broker_id), BrokerEpoch(first.broker_epoch)
+        broker_id = BrokerId(first.broker_id)
+        broker_epoch = BrokerEpoch(first.broker_epoch)
         if not await self._until_registered(broker_id, broker_epoch):
             return
         open_stream = _OpenStream(stream)
@@ -287,10 +289,8 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         self, request: HighWatermarksRequest, _: grpc.aio.ServicerContext[Any, Any]
     ) -> HighWatermarksResponse:
         """Tells other brokers how far the partitions are that this one leads."""
-        response, time_slice = (
-            HighWatermarksResponse(has_controller_contact=self._has_controller_contact()),
-            TimeSlice(),
-        )
+        response = HighWatermarksResponse(has_controller_contact=self._has_controller_contact())
+        time_slice = TimeSlice()
         for name in zip(request.topics, request.partitions, strict=False):
             partition = self._partition_of(*name)
             leader = None if partition is None else partition.leader

@@ -125,7 +125,8 @@ class TransactionGuards:
 
     def added(self, added: AddedPartition) -> None:
         """Notes that the coordinator has added the partition to a transaction. Ignored if that may have ended since."""
-        producer_id, known = added.producer_id, self._log.producer_states.get(added.producer_id)
+        producer_id = added.producer_id
+        known = self._log.producer_states.get(added.producer_id)
         if known is None or known.epoch != added.producer_epoch or known.transaction_start is not None:
             return
         coordinator_epoch, decision = self._marked.get(producer_id, (None, 0))
@@ -148,7 +149,8 @@ class TransactionGuards:
             raise InvalidRecordError("clients cannot write control batches")
         if header.producer_id < 0:
             raise InvalidRecordError("the batch is transactional, but has no producer id")
-        producer_id, producer_epoch = ProducerId(header.producer_id), ProducerEpoch(header.producer_epoch)
+        producer_id = ProducerId(header.producer_id)
+        producer_epoch = ProducerEpoch(header.producer_epoch)
         if self._log.open_transaction(producer_id) == producer_epoch:
             return
         states = self._log.producer_states

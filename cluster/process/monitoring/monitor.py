@@ -66,7 +66,8 @@ class ProcessMetrics:
 
     def __init__(self) -> None:
         self._started_at = time.time()
-        self._measured_s, self._cpu_s = time.monotonic(), time.thread_time()
+        self._measured_s = time.monotonic()
+        self._cpu_s = time.thread_time()
         self._idle = 1.0
 
     def idle(self) -> float:
@@ -74,10 +75,12 @@ class ProcessMetrics:
 
         Calls within a second of each other return the same.
         """
-        now_s, cpu_s = time.monotonic(), time.thread_time()
+        now_s = time.monotonic()
+        cpu_s = time.thread_time()
         if now_s - self._measured_s >= _PERIOD_S:
             self._idle = max(0.0, 1 - (cpu_s - self._cpu_s) / (now_s - self._measured_s))
-            self._measured_s, self._cpu_s = now_s, cpu_s
+            self._measured_s = now_s
+            self._cpu_s = cpu_s
         return self._idle
 
     def families(self) -> Iterator[Family]:

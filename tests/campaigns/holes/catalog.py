@@ -214,7 +214,7 @@ OF_KLAMM: Final = (
     Hole(
         "test_silent_connections_do_not_switch_off_the_health_checks",
         "cluster/process/monitoring/http_listener.py",
-        "counts = Counter(each.host for each in (*self._connections, connection))",
+        "counts = Counter(other.host for other in (*self._connections, connection))",
         "return",
     ),
     without_check(
@@ -312,7 +312,7 @@ OF_KLAMM: Final = (
     Hole(
         "test_guesses_from_elsewhere_only_delay_a_first_login",
         "transport/login_rate_limit.py",
-        " if each.address == attempt.address]",
+        " if failure.address == attempt.address]",
         "]",
     ),
     Hole(

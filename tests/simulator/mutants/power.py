@@ -26,7 +26,7 @@ MUTANTS: Final = (
         "A replica that left a large enough ISR after a power failure does not count as having been in sync.",
         "Rule 37: with min.insync.replicas=1, only the dead broker may lead.",
         (37,),
-        (rewrite(Leaderless, "_may_all_have_lost_power", (" or each in self.lost_power", "")),),
+        (rewrite(Leaderless, "_may_all_have_lost_power", (" or replica in self.lost_power", "")),),
         damage=("blackout",),
     ),
     Mutant(

@@ -52,7 +52,13 @@ MUTANTS: Final = (
         "Damaged batches are only fetched from the leader.",
         "Rule 39: the leader may be the one that lacks them.",
         (45, LIVENESS),
-        (rewrite(Repairs, "_peers", ("if peer != self._broker_id", "if found.leader == peer != self._broker_id")),),
+        (
+            rewrite(
+                Repairs,
+                "_peers",
+                ("if peer != self._broker_id", "if partition_image.leader == peer != self._broker_id"),
+            ),
+        ),
         damage=("segments",),
     ),
     Mutant(
