@@ -256,8 +256,8 @@ def __getattr__(name: str) -> Any:
     attribute = _OTHER_NAMES.get(name, name)
     for module, names in _LAZY.items():
         if attribute in names.split():
-            found = globals()[name] = getattr(import_module(module, __name__), attribute)
-            return found
+            exported = globals()[name] = getattr(import_module(module, __name__), attribute)
+            return exported
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

@@ -236,7 +236,7 @@ def checked_values(client: str, declaration: type, given: Mapping[str, Any]) -> 
 
 
 def invalid(name: str, value: object, expected: str) -> KafkaConfigurationError:
-    """The error that names an argument, its value and what is allowed."""
+    """Returns the error that names an argument, its value and what is allowed."""
     return KafkaConfigurationError(f"{name}: {value!r} is not valid; must be {expected}")
 
 

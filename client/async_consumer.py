@@ -56,7 +56,10 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     """
 
     def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments[V, K]]) -> None:
-        """:raises KafkaConfigurationError: names the argument that is not valid"""
+        """Creates a consumer, and subscribes to `topics` if there are any.
+
+        :raises KafkaConfigurationError: names the argument that is not valid
+        """
         self._config = consumer_config(arguments)
         self._core: ConsumerCore | None = None
         if topics:
@@ -104,13 +107,16 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     # `wait_for` and `gather` run the coroutine in another task.
 
     def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Read[Polled[V, K]]:
-        """Like `Consumer.poll`."""
+        """Returns records by partition, like `Consumer.poll`."""
         return self.getmany(timeout_ms=timeout_ms, max_records=max_records)
 
     def getmany(
         self, *partitions: Partition, timeout_ms: float = 0, max_records: int | None = None
     ) -> Read[Polled[V, K]]:
-        """Like `poll`, for these partitions or for all. It returns no records if the consumer stops while it waits."""
+        """Returns records as `poll` does, from these partitions or from all.
+
+        It returns no records if the consumer stops while it waits.
+        """
         only = {checked_partition(partition, "getmany") for partition in partitions}
         return self._take(timeout_ms, max_records, only, _calling_task())
 
@@ -170,7 +176,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     async def _read(
         self, caller: Caller, attempt: Callable[[], Awaitable[Result]], only: Only, timeout_ms: float
     ) -> Result | None:
-        """Like `Consumer._read`."""
+        """Waits for records, like `Consumer._read`."""
         core = self._readable_core()
         membership = self._membership
         if membership.is_in_listener:
@@ -204,8 +210,9 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         retry_backoff_ms: int = 100,
         max_consecutive_failures: int = 10,
     ) -> None:
-        """Like `Consumer.run`, and awaits the handler. A cancellation interrupts the current record, which stays
-        uncommitted.
+        """Awaits `handler` for each record and commits it, as `Consumer.run` does.
+
+        A cancellation interrupts the current record, which stays uncommitted.
         """
         options = RunOptions(
             handler, producer, dead_letter_topic, attempts, retry_backoff_ms, max_consecutive_failures, is_async=True
@@ -221,7 +228,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         await drive(steps)
 
     async def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:
-        """Like `Consumer.commit`."""
+        """Commits offsets and waits until that is done, like `Consumer.commit`."""
         group = self._group("commit")
         await group.offsets.begin(self._to_commit(group, offsets), timeout_ms)
         await self._drive(group.rebalance.completed_commits())
@@ -229,17 +236,17 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
     def commit_async(
         self, offsets: GivenOffsets | None = None, callback: CommitCallback | None = None
     ) -> asyncio.Task[None]:
-        """Like `Consumer.commit_async`."""
+        """Starts to commit and returns at once, like `Consumer.commit_async`."""
         group = self._group("commit_async")
         return group.offsets.begin(self._to_commit(group, offsets), callback=group.commit_callback(callback))
 
     async def committed(
         self, partition: Partition, metadata: bool = False, timeout_ms: float | None = None
     ) -> int | OffsetAndMetadata | None:
-        """Like `Consumer.committed`."""
+        """Returns the offset that the group has committed, like `Consumer.committed`."""
         group = self._group("committed")
-        found = await group.committed(TopicPartition(*partition), timeout_ms)
-        return found if found is None or metadata else found.offset
+        committed = await group.committed(TopicPartition(*partition), timeout_ms)
+        return committed if committed is None or metadata else committed.offset
 
     def unsubscribe(self) -> Awaitable[None]:
         """Stops reading all topics at once. The program can subscribe again right away.
@@ -265,7 +272,7 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         return _OptionalWait(partial(self._of_core().wait_for_positions, self._seek_to(EARLIEST, partitions)))
 
     def seek_to_end(self, *partitions: Partition) -> Awaitable[None]:
-        """Like `seek_to_beginning`, but continues at the end."""
+        """Continues at the end of these partitions. Otherwise it works like `seek_to_beginning`."""
         return _OptionalWait(partial(self._of_core().wait_for_positions, self._seek_to(LATEST, partitions)))
 
     async def seek_to_committed(self, *partitions: Partition) -> dict[TopicPartition, int | None]:
@@ -278,26 +285,26 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         return await self._of_core().seek_to_committed(self._group("seek_to_committed"), chosen)
 
     async def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
-        """Like `Consumer.position`."""
+        """Returns the offset of the next record, like `Consumer.position`."""
         return await self._of_core().position(partition, timeout_ms)
 
     async def beginning_offsets(
         self, partitions: Collection[Partition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
-        """Like `Consumer.beginning_offsets`."""
+        """Returns the earliest offset of each partition, like `Consumer.beginning_offsets`."""
         wanted = {TopicPartition(*partition): EARLIEST for partition in partitions}
         return known(await self._offsets(wanted, timeout_ms))
 
     async def end_offsets(
         self, partitions: Collection[Partition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
-        """Like `Consumer.end_offsets`."""
+        """Returns the offset after the last readable record of each partition, like `Consumer.end_offsets`."""
         return known(await self._offsets({TopicPartition(*partition): LATEST for partition in partitions}, timeout_ms))
 
     async def offsets_for_times(
         self, timestamps: Mapping[Partition, int], timeout_ms: float | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        """Like `Consumer.offsets_for_times`."""
+        """Returns the first record at or after each time, like `Consumer.offsets_for_times`."""
         return await self._offsets(checked_times(timestamps), timeout_ms)
 
     async def _offsets(
@@ -314,15 +321,18 @@ class AsyncConsumer(ConsumerBase, Generic[V, K]):
         return self._of_core().known_partitions(topic)
 
     async def partitions_for(self, topic: str) -> set[int] | None:
-        """Like `Consumer.partitions_for_topic`."""
+        """Returns the partitions of a topic, like `Consumer.partitions_for_topic`."""
         return await self._of_core().partitions_for_topic(topic)
 
     async def topics(self) -> set[str]:
-        """Like `Consumer.topics`."""
+        """Returns the names of all topics, like `Consumer.topics`."""
         return await self._of_core().topics()
 
     async def close(self, autocommit: bool = True, timeout_ms: float | None = None) -> None:
-        """Like `Consumer.close`. Loops in other tasks end quietly, and the records they work on are not committed."""
+        """Stops reading and leaves the group, like `Consumer.close`.
+
+        Loops in other tasks end quietly, and the records they work on are not committed.
+        """
         await self._close(autocommit, timeout_ms, is_finished=sys.exception() is None)
 
     async def _close(self, autocommit: bool, timeout_ms: float | None, *, is_finished: bool) -> None:

@@ -74,7 +74,10 @@ class Consumer(ConsumerBase, Generic[V, K]):
     """
 
     def __init__(self, *topics: str, **arguments: Unpack[ConsumerArguments[V, K]]) -> None:
-        """:raises KafkaConfigurationError: names the argument that is not valid"""
+        """Creates a consumer, and subscribes to `topics` if there are any.
+
+        :raises KafkaConfigurationError: names the argument that is not valid
+        """
         self._config = consumer_config(arguments)
         refuse_async(self._config.deserializer, "Consumer")
         self._waiter = Waiter()
@@ -277,8 +280,8 @@ class Consumer(ConsumerBase, Generic[V, K]):
     ) -> int | OffsetAndMetadata | None:
         """Returns the offset that the group has committed, or None. With `metadata=True`, an OffsetAndMetadata."""
         group = self._group("committed")
-        found = self._thread.run(group.committed(TopicPartition(*partition), timeout_ms))
-        return found if found is None or metadata else found.offset
+        committed = self._thread.run(group.committed(TopicPartition(*partition), timeout_ms))
+        return committed if committed is None or metadata else committed.offset
 
     def unsubscribe(self) -> None:
         """Stops reading all topics. A member of a group leaves it, after a commit if auto-commit is on."""
@@ -318,12 +321,12 @@ class Consumer(ConsumerBase, Generic[V, K]):
         self._seek_to(EARLIEST, partitions)
 
     def seek_to_end(self, *partitions: Partition) -> None:
-        """Like `seek_to_beginning`, but continues at the end."""
+        """Continues at the end of these partitions. Otherwise it works like `seek_to_beginning`."""
         self._join()
         self._seek_to(LATEST, partitions)
 
     def seek_to_committed(self, *partitions: Partition) -> dict[TopicPartition, int | None]:
-        """Like `seek_to_beginning`, but continues at the committed offsets, and returns them.
+        """Continues at the committed offsets of these partitions, by default of all assigned ones, and returns them.
 
         A partition without a committed offset keeps its position.
         """

@@ -90,7 +90,7 @@ class ConsumerRecord(Generic[V_co, K_co]):
         return ConsumerRecord(**(self._asdict() | changes))
 
     def _with(self, key: Any, value: Any) -> ConsumerRecord:
-        """A faster `_replace`, for deserializers."""
+        """Returns a copy with another key and value. Deserializers use it because it is faster than `_replace`."""
         return ConsumerRecord(
             self.topic, self.partition, self.leader_epoch, self.offset, self.timestamp, self.timestamp_type, key, value,
             self._headers, None, self.serialized_key_size, self.serialized_value_size, self.serialized_header_size,

@@ -21,7 +21,7 @@ def registry_in_variable(servers: str | None) -> str | None:
 
 
 def registry_url_in(path: Path) -> str | None:
-    """The schema registry that a profile, or another file for KLAMM_CLIENT_CONFIG, names for its login."""
+    """Returns the schema registry that a profile, or another file for KLAMM_CLIENT_CONFIG, names for its login."""
     return value_in(path, REGISTRY_KEY)
 
 
@@ -34,11 +34,14 @@ def value_in(path: Path, wanted: str) -> str | None:
     return None
 
 
-def share_a_broker(one: str, other: str) -> bool:
-    """True if the two have an address in common. The clusters are not contacted, because they may be down."""
-    return not _addresses(one).isdisjoint(_addresses(other))
+def share_a_broker(servers: str, other_servers: str) -> bool:
+    """Returns True if two lists of servers have an address in common.
+
+    The clusters are not contacted, because they may be down.
+    """
+    return not _addresses(servers).isdisjoint(_addresses(other_servers))
 
 
 def _addresses(servers: str) -> set[str]:
-    found = servers.lower().split(",")
-    return {re.sub("^localhost:", "127.0.0.1:", each.strip()) for each in found if each.strip()}
+    addresses = servers.lower().split(",")
+    return {re.sub("^localhost:", "127.0.0.1:", address.strip()) for address in addresses if address.strip()}

@@ -54,7 +54,7 @@ class Producer(TransactionMethods, Generic[V, K]):
     """
 
     def __init__(self, **arguments: Unpack[ProducerArguments[V, K]]) -> None:
-        """A new producer connects on first use.
+        """Creates a producer, which connects on first use.
 
         :raises KafkaConfigurationError: names the argument that is not valid
         """
@@ -240,7 +240,10 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
     """
 
     def __init__(self, **arguments: Unpack[ProducerArguments[V, K]]) -> None:
-        """:raises KafkaConfigurationError: names the argument that is not valid"""
+        """Creates a producer, without connecting yet.
+
+        :raises KafkaConfigurationError: names the argument that is not valid
+        """
         self._config = producer_config(arguments)
         self._serializer = self._config.serializer
         self._core: ProducerCore | None = None
@@ -320,18 +323,18 @@ class AsyncProducer(AsyncTransactionMethods, Generic[V, K]):
         return await (await self.send(topic, value, key, headers, partition, timestamp_ms, delay, at))
 
     async def flush(self, timeout: float | None = None) -> None:
-        """Like `Producer.flush`."""
+        """Sends all records now and waits for their outcomes, like `Producer.flush`."""
         await flush_core(self._started(), timeout)
 
     async def partitions_for(self, topic: str) -> set[int]:
-        """Like `Producer.partitions_for`."""
+        """Returns the partitions of a topic, like `Producer.partitions_for`."""
         core = self._started()
         if not core.knows(topic):
             await core.wait_for_topic(topic, self._config.max_block_ms)
         return core.partitions_for(topic) or set()
 
     async def close(self, timeout: float | None = None) -> None:
-        """Like `Producer.close`."""
+        """Flushes for up to `timeout` seconds and stops, like `Producer.close`."""
         if self._core is not None and not self._core.closed:
             await close_core(self._core, timeout)
 

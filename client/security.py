@@ -35,7 +35,7 @@ class TokenProvider(Protocol):
     """Gets tokens from an identity provider, as kafka-python's `AbstractTokenProvider` does."""
 
     def token(self) -> str:
-        """A signed JSON web token. It is called in a thread for each login, and may block."""
+        """Returns a signed JSON web token. It is called in a thread for each login, and may block."""
 
 
 class SecurityArguments(TypedDict, total=False):
@@ -85,7 +85,7 @@ class Security:
         return self.security_protocol.startswith("SASL")
 
     def certificates(self) -> Certificates | None:
-        """What TLS needs, or None without TLS.
+        """Returns what TLS needs, or None without TLS.
 
         :raises KafkaConfigurationError: a file cannot be used
         """
@@ -105,7 +105,7 @@ class Security:
         )
 
 
-SECURITY_DEFAULTS: Final[dict[str, Any]] = {each.name: each.default for each in fields(Security)}
+SECURITY_DEFAULTS: Final[dict[str, Any]] = {declared.name: declared.default for declared in fields(Security)}
 
 
 def check_security(values: dict[str, Any]) -> None:
@@ -145,7 +145,10 @@ def settings_in_file() -> dict[str, str]:
 
 
 def argument_name(key: str) -> str:
-    """The argument that a key in a file stands for. The key may have dots, or be that of kcat and confluent-kafka."""
+    """Returns the argument that a key in a file stands for.
+
+    The key may have dots, or be that of kcat and confluent-kafka.
+    """
     name = key.replace(".", "_")
     return _OTHER_NAMES.get(name, name)
 
@@ -159,7 +162,7 @@ def _read(path: Path) -> dict[str, str]:
         lines = path.read_text(encoding="utf-8").splitlines()
     except (OSError, UnicodeDecodeError) as error:
         raise KafkaConfigurationError(f"{FILE_VARIABLE}={path}: cannot be read: {error}") from None
-    found: dict[str, str] = {}
+    arguments: dict[str, str] = {}
     for number, line in enumerate(lines, start=1):
         name, equals, value = (part.strip() for part in line.partition("="))
         if not line.strip() or line.lstrip().startswith("#"):
@@ -170,8 +173,8 @@ def _read(path: Path) -> dict[str, str]:
         if not equals or name not in SECURITY_DEFAULTS:
             names = ", ".join(SECURITY_DEFAULTS)
             raise KafkaConfigurationError(f"{path}: line {number} must have the form key=value, with one of {names}")
-        found[name] = value
-    return found
+        arguments[name] = value
+    return arguments
 
 
 def _check_sasl(values: dict[str, Any], *, has_sasl: bool) -> None:

@@ -103,7 +103,7 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
     """
 
     def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments[V, K]]) -> None:
-        """With topics, it calls `subscribe`.
+        """Creates a share consumer, and calls `subscribe` if there are `topics`.
 
         :raises KafkaConfigurationError: names the argument that is not valid
         """
@@ -228,7 +228,10 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
     """
 
     def __init__(self, *topics: str, **arguments: Unpack[ShareConsumerArguments[V, K]]) -> None:
-        """:raises KafkaConfigurationError: names the argument that is not valid"""
+        """Creates a share consumer, which subscribes to `topics` when it starts.
+
+        :raises KafkaConfigurationError: names the argument that is not valid
+        """
         super().__init__(arguments)
         self._first_topics = _topic_names(topics) if topics else []
 
@@ -245,13 +248,13 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
             await self.subscribe(self._first_topics)
 
     async def subscribe(self, topics: Iterable[str]) -> None:
-        """Like `ShareConsumer.subscribe`."""
+        """Takes jobs only from these topics from now on, like `ShareConsumer.subscribe`."""
         names = _topic_names(topics)
         await self._in_background(self._runtime.subscribe(names))
         self._topics = names
 
     async def poll(self, timeout_ms: float = 0) -> Job[V, K] | None:
-        """Like `ShareConsumer.poll`. Cancelling it loses no job."""
+        """Returns the next job or None, like `ShareConsumer.poll`. Cancelling it loses no job."""
         self._check_open()
         return await self._poll(timeout_ms)
 
@@ -297,14 +300,17 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         return job
 
     async def flush(self) -> None:
-        """Like `ShareConsumer.flush`."""
+        """Waits until the outcomes of all jobs so far are stored or have failed, like `ShareConsumer.flush`."""
         for delivery in self._runtime.unconfirmed():
             with suppress(KafkaError):
                 await Receipt(self._runtime, delivery)
         self._runtime.raise_failure()
 
     async def close(self, timeout_ms: float | None = None) -> None:
-        """Like `ShareConsumer.close`. If it is cancelled, the outcomes are still sent."""
+        """Waits until all outcomes are stored and leaves the group, like `ShareConsumer.close`.
+
+        If it is cancelled, the outcomes are still sent.
+        """
         await shielded(self._in_background(self._runtime.close(self._close_timeout_ms(timeout_ms))))
 
     stop = close

@@ -105,18 +105,21 @@ class ConsumerRebalanceListener:
     """
 
     def on_partitions_revoked(self, revoked: set[TopicPartition]) -> Any:
-        """Called before partitions move to other members. You can still commit offsets for them here. With an eager
-        assignor, these are all partitions at every rebalance.
+        """Runs before partitions move to other members.
+
+        You can still commit offsets for them here. With an eager assignor, these are all partitions at every rebalance.
         """
 
     def on_partitions_assigned(self, assigned: set[TopicPartition]) -> Any:
-        """Called after each rebalance with the new partitions, which can be none. Call `seek` here to choose where to
-        start.
+        """Runs after each rebalance with the new partitions, which can be none.
+
+        Call `seek` here to choose where to start.
         """
 
     def on_partitions_lost(self, lost: set[TopicPartition]) -> Any:
-        """Called if other members already own the partitions, so that nothing can be committed. By default it calls
-        `on_partitions_revoked`.
+        """Runs if other members already own the partitions, so that nothing can be committed.
+
+        By default it calls `on_partitions_revoked`.
         """
         return self.on_partitions_revoked(lost)
 
@@ -154,7 +157,7 @@ class ConfigResource:
     def __init__(
         self, resource_type: ConfigResourceType | str, name: str, configs: Mapping[str, str | None] | None = None
     ) -> None:
-        """As in kafka-python, the type can be given by its name, such as "TOPIC".
+        """Creates a resource. As in kafka-python, the type can be given by its name, such as "TOPIC".
 
         :raises ValueError: the type is unknown
         """
@@ -348,8 +351,8 @@ class QuorumInfo(NamedTuple):
     ] = ()  # those that only follow the metadata, according to the active controller
 
     def seconds_since_caught_up(self, node: QuorumNodeInfo) -> float | None:
-        """For how long a controller has been behind or silent, as the active controller sees it; None if unknown."""
-        now_ms = next((each.last_heard_ms for each in self.nodes if each.is_leader), None)
+        """Returns how long a controller has been behind or silent, as the active one sees it, or None if unknown."""
+        now_ms = next((peer.last_heard_ms for peer in self.nodes if peer.is_leader), None)
         if now_ms is None or node.last_caught_up_ms is None:
             return None
         return max(0, now_ms - node.last_caught_up_ms) / 1000

@@ -62,8 +62,8 @@ class _HeaderSetter(Setter[Headers]):
 
 class _HeaderGetter(Getter[Headers]):
     def get(self, carrier: Headers, key: str) -> list[str] | None:
-        found = [value.decode(errors="replace") for name, value in carrier if name == key and value is not None]
-        return found or None
+        values = [value.decode(errors="replace") for name, value in carrier if name == key and value is not None]
+        return values or None
 
     def keys(self, carrier: Headers) -> list[str]:
         return [name for name, _ in carrier]
@@ -74,7 +74,7 @@ _GETTER: Final = _HeaderGetter()
 
 
 def _attributes(name: str, kind: str, client: Any, **more: str | int | None) -> dict[str, Any]:
-    """`client` has the configuration with the client id."""
+    """Returns the attributes of a span. `client` has the configuration with the client id."""
     attributes = {
         "messaging.system": "kafka",
         "messaging.operation.name": name,
@@ -95,7 +95,7 @@ def _fail(span: Span, error: BaseException) -> None:
 
 
 def _begin_send(producer: Any, topic: str, headers: Iterable[tuple[str, bytes | None]] | None) -> tuple[Span, Headers]:
-    """The span of one record, and its headers with the span's context."""
+    """Starts the span of one record. Returns it, and the record's headers with the span's context."""
     span = _tracer.start_span(
         f"send {topic}",
         kind=SpanKind.PRODUCER,
@@ -171,7 +171,7 @@ class AsyncProducer(PlainAsyncProducer[V, K]):
 
 
 def _links(records: Iterable[ConsumerRecord]) -> list[Link]:
-    """The senders of some records."""
+    """Returns links to the spans that sent these records."""
     links = []
     for record in records:
         sender = trace.get_current_span(propagate.extract(record.headers, context.Context(), _GETTER))
@@ -183,7 +183,7 @@ def _links(records: Iterable[ConsumerRecord]) -> list[Link]:
 
 
 def _trace_poll(consumer: Any, polled: Polled, began_ns: int) -> None:
-    """One span for each topic. Polls that return nothing leave no trace."""
+    """Records one span for each topic of a poll. Polls that return nothing leave no trace."""
     by_topic: dict[str, list[ConsumerRecord]] = {}
     for partition, records in polled.items():
         by_topic.setdefault(partition.topic, []).extend(records)
@@ -251,7 +251,7 @@ class Consumer(PlainConsumer[V, K]):
         return polled
 
     def processing(self, record: ConsumerRecord) -> Any:
-        """A context manager: everything in it belongs to the record, also the spans of other libraries."""
+        """Returns a context manager in which all spans belong to the record, including those of other libraries."""
         return _processing(self, record)
 
     def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:
@@ -286,7 +286,7 @@ class AsyncConsumer(PlainAsyncConsumer[V, K]):
         return record
 
     def processing(self, record: ConsumerRecord) -> Any:
-        """Like `Consumer.processing`."""
+        """Returns a context manager in which all spans belong to the record, like `Consumer.processing`."""
         return _processing(self, record)
 
     async def commit(self, offsets: GivenOffsets | None = None, timeout_ms: float | None = None) -> None:

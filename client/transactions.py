@@ -72,7 +72,10 @@ class Transactions:
 
     @property
     def manager(self) -> TransactionManager:
-        """:raises IllegalStateError: the producer has no transactions"""
+        """Returns the manager of the producer's transactions.
+
+        :raises IllegalStateError: the producer has no transactions
+        """
         if self._manager is None:
             raise IllegalStateError("the producer needs a transactional_id to use transactions")
         return self._manager
@@ -114,14 +117,15 @@ class Transactions:
         self._known.add(reads)
 
     def _block_is_gone(self, loop: asyncio.AbstractEventLoop, block: ReferenceType[object]) -> None:
-        """A `with` block was freed before it called `end`: Ctrl-C can strike just before the first line of `__exit__`,
-        where no code can catch it. Called in any thread.
+        """Abandons the transaction of a `with` block that was freed before it called `end`.
+
+        Ctrl-C can strike just before the first line of `__exit__`, where no code can catch it. Called in any thread.
         """
         if self._block is block and self.manager.state is State.OPEN:
             loop.call_soon_threadsafe(self._abandon, block)
 
     def interrupted(self, block: object) -> None:
-        """Ctrl-C has struck while the block began or ended its transaction, which must not stay open."""
+        """Abandons the block's transaction, which must not stay open after Ctrl-C has interrupted its start or end."""
         if self._block is not None and self._block() is block:
             self._abandon(self._block)
 
@@ -298,7 +302,7 @@ class Transactions:
 
 
 def _aborted(failure: BaseException) -> BaseException:
-    """The error for a block whose transaction has failed for this reason, and is aborted now."""
+    """Returns the error for a block whose transaction has failed for this reason, and is aborted now."""
     cause = failure.__cause__ or failure
     if isinstance(cause, _MISSING_RIGHT):  # to repeat the block would not help
         return cause
@@ -466,15 +470,15 @@ class AsyncTransactionMethods:
         raise NotImplementedError
 
     def transaction(self, consumer: ConsumerBase | None = None) -> AsyncTransactionBlock:
-        """Like `Producer.transaction`, for `async with`."""
+        """Sends everything in an `async with` block in one transaction, as `Producer.transaction` does."""
         return AsyncTransactionBlock(self._started_transactions(), consumer)
 
     async def init_transactions(self) -> None:
-        """Like `Producer.init_transactions`."""
+        """Ends transactions that an earlier process has left, like `Producer.init_transactions`."""
         await self._started_transactions().initialize()
 
     async def begin_transaction(self) -> None:
-        """Like `Producer.begin_transaction`."""
+        """Begins a transaction, like `Producer.begin_transaction`."""
         await self._started_transactions().begin()
 
     async def send_offsets_to_transaction(
@@ -484,13 +488,13 @@ class AsyncTransactionMethods:
         *,
         group_id: str | None = None,
     ) -> None:
-        """Like `Producer.send_offsets_to_transaction`."""
+        """Commits a consumer's offsets with the transaction, like `Producer.send_offsets_to_transaction`."""
         await self._started_transactions().send_offsets(offsets, _one_group(group_metadata, group_id))
 
     async def commit_transaction(self) -> None:
-        """Like `Producer.commit_transaction`."""
+        """Commits the transaction when all its records are written, like `Producer.commit_transaction`."""
         await self._started_transactions().commit()
 
     async def abort_transaction(self) -> None:
-        """Like `Producer.abort_transaction`."""
+        """Aborts the transaction, like `Producer.abort_transaction`."""
         await self._started_transactions().abort()

@@ -26,7 +26,7 @@ def main() -> int:
     parser.add_argument("--testing", type=Path, metavar="SOCKET", help="only for test clusters: take faults from there")
     given = parser.parse_args()
     given.config = given.file or "settings"  # what messages call them
-    overrides = {key: value for key, _, value in (each.partition("=") for each in given.set)}
+    overrides = {key: value for key, _, value in (setting.partition("=") for setting in given.set)}
     load = partial(RegistrySettings.load, given.file, overrides)
     return run_process("registry", given, lambda _: load(), partial(run, testing=given.testing))
 

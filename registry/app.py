@@ -82,8 +82,10 @@ _dump: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).enc
 
 
 def create_app(store: Store, sandbox: Parser, access: Access = ALLOW_ALL) -> ASGIApp:
-    """The caller starts and closes the store and the sandbox. For metrics, a request's ASGI scope gets the key
-    `route`, with its key in `ROUTES`.
+    """Returns the registry's ASGI application.
+
+    The caller starts and closes the store and the sandbox. For metrics, a request's ASGI scope gets the key `route`,
+    with its key in `ROUTES`.
     """
     services = Services(store, DecisionRunner(sandbox), access, BoundedLog(audit_trail.logger))
 
@@ -108,24 +110,29 @@ def create_app(store: Store, sandbox: Parser, access: Access = ALLOW_ALL) -> ASG
 
 
 def error_response(error: RegistryError, media_type: str = MEDIA_TYPE) -> Response:
-    """The response that clients expect for an error."""
+    """Returns the response that clients expect for an error."""
     body = _dump({"error_code": error.code.value, "message": error.message})
     return Response(body, error.code.status, media_type=media_type)
 
 
 def _media_type(scope: Scope) -> str:
-    """The most specific type that `Accept` names: a general HTTP library may parse only the one that it asked for."""
+    """Returns the most specific type that `Accept` names: a general HTTP library may parse only the one that it asked
+    for.
+    """
     accepted = b",".join([value for name, value in scope["headers"] if name == b"accept"]).decode("latin-1").lower()
-    for each in _RESPONSE_TYPES:
-        if each in accepted:
-            return each
+    for media_type in _RESPONSE_TYPES:
+        if media_type in accepted:
+            return media_type
     if not accepted or _WILDCARD.search(accepted):
         return MEDIA_TYPE
     raise RegistryError(Code.NOT_ACCEPTABLE, f"The registry responds with JSON. Send 'Accept: {MEDIA_TYPE}'.")
 
 
 async def _pieces(result: object) -> AsyncIterator[tuple[bytes | None, bool]]:
-    """The body, and whether more of it follows. A list can be as large as the registry, so it is never built whole."""
+    """Yields each piece of the body, and whether more follows.
+
+    A list can be as large as the registry, so it is never built whole.
+    """
     if not isinstance(result, list | AsyncIterator):
         text = result if result is None or isinstance(result, str) else _dump(result)
         yield None if text is None else text.encode(errors="replace"), False
@@ -152,7 +159,10 @@ async def _respond(
     scope: Scope,
     send: Send,
 ) -> None:
-    """After an error in a later piece the response stays incomplete, and the server closes the connection."""
+    """Sends a response piece by piece.
+
+    After an error in a later piece the response stays incomplete, and the server closes the connection.
+    """
     body, has_more = first
     headers = [] if body is None else [(b"content-type", media_type.encode())]
     if body is not None and not has_more:
@@ -175,7 +185,7 @@ def _route(scope: Scope) -> tuple[Handler, list[str], str | None]:
             handler = handlers.get("GET" if scope["method"] == "HEAD" else scope["method"])
             if handler is None:
                 raise RegistryError(Code.METHOD_NOT_ALLOWED, f"This path takes {', '.join(handlers)}.")
-            return handler, [_decoded(each) for each in match.groups()], context
+            return handler, [_decoded(segment) for segment in match.groups()], context
     raise RegistryError(Code.NO_SUCH_ROUTE, "There is no such path. In a subject, write '/' as %2F.")
 
 

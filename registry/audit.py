@@ -29,13 +29,15 @@ def log_registry_change(author: Author, change: Change, *, is_certain: bool) -> 
             kind = "soft_delete_subject"
         case KeyType.CONFIG | KeyType.MODE:
             kind = f"set_schema_{item.type.lower()}"
-            fields |= {key: "(hidden)" if isinstance(each, dict) else each for key, each in value.items()}
-        case KeyType.REMOVE if versions := [each.version for each in change.removes if each.type is KeyType.SCHEMA]:
+            fields |= {key: "(hidden)" if isinstance(setting, dict) else setting for key, setting in value.items()}
+        case KeyType.REMOVE if versions := [
+            removed.version for removed in change.removes if removed.type is KeyType.SCHEMA
+        ]:
             kind = "delete_versions_permanently"
             fields["versions"] = ",".join(map(str, versions))
         case KeyType.REMOVE:
             kind = f"remove_schema_{change.removes[0].type.lower()}"
-            fields["subject"] = ",".join(each.name for each in change.removes)
+            fields["subject"] = ",".join(removed.name for removed in change.removes)
         case _:
             return  # it only prepares a permanent delete
     log_change(author.principal, author.host, kind, fields if is_certain else fields | {"outcome": "unknown"})

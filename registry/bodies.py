@@ -24,7 +24,10 @@ _UNSUPPORTED_SETTINGS: Final = ("defaultRuleSet", "overrideRuleSet", "aliasForDe
 
 
 def parse(data: bytes) -> Json:
-    """:raises RegistryError: it is not a JSON object in valid Unicode"""
+    """Parses the body of a request.
+
+    :raises RegistryError: it is not a JSON object in valid Unicode
+    """
     try:
         body = json.loads(data)
         json.dumps(body, ensure_ascii=False).encode()  # fails for half of a surrogate pair
@@ -61,16 +64,16 @@ def settings(body: Json) -> Json:
     body = {"compatibility": body["compatibilityLevel"]} | body if "compatibilityLevel" in body else body
     _refuse(body, _UNSUPPORTED_SETTINGS, code, "Leave it out.")
     switches = ("normalize", "strict", "validateNewSchemas", "validateFields", "validateRules")
-    found = {
+    given = {
         "compatibility": _choice(body, "compatibility", LEVELS, code),
         "compatibilityPolicy": _choice(body, "compatibilityPolicy", ("STRICT", "LENIENT"), code),
         **{key: _field(body, key, bool, code) for key in switches},
         **{key: _field(body, key, str, code) for key in ("alias", "compatibilityGroup")},
         **{key: _metadata(body, key, code) for key in ("defaultMetadata", "overrideMetadata")},
     }
-    if body and body.keys().isdisjoint({*found, *_UNSUPPORTED_SETTINGS}):  # mistyped, so it would change nothing
-        raise RegistryError(code, f"The body has no known setting. The settings are {', '.join(found)}.")
-    return {"compatibilityLevel" if key == "compatibility" else key: found[key] for key in found if key in body}
+    if body and body.keys().isdisjoint({*given, *_UNSUPPORTED_SETTINGS}):  # mistyped, so it would change nothing
+        raise RegistryError(code, f"The body has no known setting. The settings are {', '.join(given)}.")
+    return {"compatibilityLevel" if key == "compatibility" else key: given[key] for key in given if key in body}
 
 
 def mode(body: Json) -> str:
@@ -86,15 +89,15 @@ def _references(body: Json) -> tuple[Reference, ...]:
     if len(listed) > IMPORTS_MAX:
         raise RegistryError(code, f"A schema may have at most {IMPORTS_MAX} references.")
     references = []
-    for each in listed:
-        if not isinstance(each, dict):
+    for entry in listed:
+        if not isinstance(entry, dict):
             raise RegistryError(Code.BAD_REQUEST, "Each reference must be an object.")
-        name, subject = _field(each, "name", str, code), _field(each, "subject", str, code)
-        version = _field(each, "version", int, code)
+        name, subject = _field(entry, "name", str, code), _field(entry, "subject", str, code)
+        version = _field(entry, "version", int, code)
         if not name or not subject or not version or not LATEST <= version <= NUMBER_MAX:
             raise RegistryError(code, "Each reference needs a 'name', a 'subject' and a 'version' (-1: the latest).")
         references.append(Reference(name, subject, version))
-    if len({each.name for each in references}) != len(set(references)):
+    if len({reference.name for reference in references}) != len(set(references)):
         raise RegistryError(code, "Two references have the same name, but different targets.")
     return tuple(references)
 
@@ -128,7 +131,7 @@ def _rule_set(body: Json) -> Json | None:
 
 
 def _refuse(body: Json, keys: Collection[str], code: Code, advice: str) -> None:
-    """Clients send empty values for what they do not use, so only the others are refused."""
+    """Refuses unsupported keys, unless they are empty: clients send empty values for what they do not use."""
     for key in keys:
         if any(value.values()) if isinstance(value := body.get(key), dict) else value:
             raise RegistryError(code, f"'{key}' is not supported. {advice}")

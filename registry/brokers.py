@@ -64,7 +64,10 @@ class Brokers:
     """The registry's connection for these questions."""
 
     def __init__(self, client: Mapping[str, Any], password_mechanism: str | None = None) -> None:
-        """`client` has the arguments with which the registry itself connects."""
+        """Creates the client that asks the brokers.
+
+        `client` has the arguments with which the registry itself connects.
+        """
         self._arguments = client
         self._config = admin_config(client)
         own_mechanism = None if self._config.sasl_mechanism == OAUTHBEARER else self._config.sasl_mechanism
@@ -96,20 +99,22 @@ class Brokers:
             await _ask(self._cluster, DescribeRightsRequest(principal=ANONYMOUS))
 
     async def allowed(self, caller: Caller, rights: Sequence[Right]) -> list[bool]:
-        """Whether the caller has each of the rights.
+        """Returns whether the caller has each of the rights.
 
         :raises KafkaError: the brokers do not say
         """
-        found: list[bool] = []
+        verdicts: list[bool] = []
         for start in range(0, len(rights), RIGHTS_PER_REQUEST_MAX):
             request = DescribeRightsRequest(principal=caller.principal, host=caller.host)
             for operation, resource_type, name in rights[start : start + RIGHTS_PER_REQUEST_MAX]:
                 request.rights.add(operation=operation, resource_type=resource_type, resource_name=name)
-            found += (await _ask(self._cluster, request)).allowed
-        return found
+            verdicts += (await _ask(self._cluster, request)).allowed
+        return verdicts
 
     async def principal_of(self, credentials: Credentials) -> str:
-        """:raises LoginRefusedError: the credentials are wrong
+        """Returns the principal that the brokers give to these credentials.
+
+        :raises LoginRefusedError: the credentials are wrong
         :raises KafkaError: the brokers do not say
         """
         if not credentials.certificate:

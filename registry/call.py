@@ -58,7 +58,7 @@ class Call:
         self.query = dict(self.pairs)
 
     def flag(self, name: str) -> bool:
-        """A parameter that is true or false, ignoring case."""
+        """Returns True if the query parameter is "true", ignoring case."""
         return self.query.get(name, "").lower() == "true"
 
     def refuse(self, *names: str) -> None:
@@ -68,7 +68,7 @@ class Call:
                 raise RegistryError(Code.BAD_REQUEST, f"The parameter '{name}' is not supported. Leave it out.")
 
     def page(self, entries: list[Entry]) -> list[Entry]:
-        """The part of a list that `offset` and `limit` select."""
+        """Returns the part of a list that `offset` and `limit` select."""
         try:
             offset, limit = max(0, int(self.query.get("offset") or 0)), int(self.query.get("limit") or -1)
         except ValueError:
@@ -76,11 +76,11 @@ class Call:
         return entries[offset:] if limit < 0 else entries[offset : offset + limit]
 
     def qualified(self, subject: str) -> str:
-        """The stored name of a subject or scope in this request."""
+        """Returns the stored name of a subject or scope in this request."""
         return qualify(subject, self._context or DEFAULT_CONTEXT)
 
     def prefix(self) -> str:
-        """The `subjectPrefix`. Without one, all contexts are listed."""
+        """Returns the `subjectPrefix`. Without one, all contexts are listed."""
         prefix = self.query.get("subjectPrefix")
         if self._context is None:
             return prefix or ANY_CONTEXT
@@ -121,9 +121,9 @@ class Call:
         """Refuses the request unless the caller has the right on all these subjects, contexts, or "" (the registry)."""
         asked = [scope if split(scope)[1] else None for scope in scopes]
         allowed = await self._access.allowed(self._scope, action, asked) if asked else ()
-        for scope, each in zip(scopes, asked, strict=True):
-            if each not in allowed:
-                what = "the registry's settings" if each is None else f"the subject '{each}'"
+        for scope, subject in zip(scopes, asked, strict=True):
+            if subject not in allowed:
+                what = "the registry's settings" if subject is None else f"the subject '{subject}'"
                 raise self.denied(action, scope, f"You may not {action} {what}.")
 
     def denied(self, action: Action, name: str, message: str, kind: str = "subject") -> RegistryError:
@@ -140,7 +140,7 @@ class Call:
         return RegistryError(Code.FORBIDDEN, message)
 
     async def write(self, decide: Callable[[State], Decision]) -> Any:
-        """`Store.write` for this caller. An operator has no share of the size limit, so that any import fits."""
+        """Calls `Store.write` for this caller. An operator has no share of the size limit, so that any import fits."""
         is_operator = await self.may(Action.CONFIGURE, None)
         return await self.store.write(decide, self._author("" if is_operator else self._scope.get(CLIENT, "")))
 
@@ -153,28 +153,28 @@ class Call:
         await self.require(Action.READ, *referenced_subjects(self.store.state, context, content))
 
     async def may_read_references(self, subject: str) -> bool:
-        """Whether the caller may read all that the live versions of a subject refer to."""
+        """Returns whether the caller may read all that the live versions of a subject refer to."""
         state = self.store.state
-        contents = (each.content for each in state.versions(subject))
+        contents = (version.content for version in state.versions(subject))
         targets = set(referenced_subjects(state, split(subject)[0], *contents))
         return not targets or targets <= set(await self._access.allowed(self._scope, Action.READ, targets))
 
     async def may(self, action: Action, subject: str | None) -> bool:
-        """Whether the caller has the right on the subject, or for None on the registry."""
+        """Returns whether the caller has the right on the subject, or for None on the registry."""
         return subject in await self._access.allowed(self._scope, action, [subject])
 
     async def readable(self, versions: Iterable[Version]) -> list[Version]:
-        """Those of the versions that the caller may read."""
+        """Returns the versions that the caller may read."""
         versions = list(versions)
-        subjects = {each.subject for each in versions}
+        subjects = {version.subject for version in versions}
         allowed = await self._access.allowed(self._scope, Action.READ, subjects) if subjects else subjects
         if allowed is subjects:
             return versions
         allowed = set(allowed)
-        return [each for each in versions if each.subject in allowed]
+        return [version for version in versions if version.subject in allowed]
 
     async def body(self) -> Json:
-        """The JSON object in the body."""
+        """Returns the JSON object in the body."""
         request = Request(self._scope, self._receive)
         # A web page can send a form, plain text or a body without a type to any address, but not JSON.
         if request.headers.get("content-type", "").partition(";")[0].strip().lower() not in _MEDIA_TYPES:
@@ -195,15 +195,16 @@ class Call:
         return await self.run_with_parser(attempt)
 
     async def run_with_parser(self, attempt: Callable[[Answers], Awaitable[Entry]]) -> Entry:
-        """`DecisionRunner.run` for this client."""
+        """Calls `DecisionRunner.run` for this client."""
         return await self._runner.run(attempt, self._scope.get(CLIENT, ""))
 
     async def formatted(self, version: Version) -> Version:
-        """The version in the `format` and the `referenceFormat` that are asked for."""
+        """Returns the version in the `format` and the `referenceFormat` that are asked for."""
         self.refuse("findTags")
         if self.query.get("referenceFormat") == "qualified":
             references = (
-                each._replace(subject=qualify(each.subject, version.context)) for each in version.content.references
+                reference._replace(subject=qualify(reference.subject, version.context))
+                for reference in version.content.references
             )
             version = version._replace(content=version.content._replace(references=tuple(references)))
         form = self.query.get("format")

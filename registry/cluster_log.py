@@ -87,13 +87,13 @@ class ClusterLog:
         return LogInfo(cluster.cluster_id, self._topic_id, retention_ms / 1000)
 
     async def end_offset(self) -> int:
-        """See `Log`."""
+        """Returns the end offset of the topic. See `Log`."""
         async with self._errors():
             with self._timeouts.attempt(None, _ATTEMPT_MS) as attempt:
                 return (await self._consumer.end_offsets([self._partition], attempt.timeout_ms))[self._partition]
 
     async def read(self, offset: int) -> tuple[Sequence[LogRecord], int]:
-        """See `Log`."""
+        """Returns records from `offset` on, and the offset to read next. See `Log`."""
         async with self._errors():
             if offset != self._position:
                 self._consumer.seek(self._partition, offset)
@@ -103,18 +103,18 @@ class ClusterLog:
             return records, self._position
 
     async def append(self, key: bytes, value: bytes) -> int:
-        """See `Log`."""
+        """Writes a record, and returns its offset. See `Log`."""
         async with self._errors():
             return (await self._producer.send_and_wait(self._topic, value, key, partition=0)).offset
 
     async def clean_up(self, keys: Sequence[bytes]) -> None:
-        """See `Log`."""
+        """Writes a tombstone for each key. See `Log`."""
         async with self._errors():
             for sent in [await self._producer.send(self._topic, None, key, CLEANUP_HEADERS, 0) for key in keys]:
                 await sent
 
     async def close(self) -> None:
-        """See `Log`."""
+        """Closes the clients, without waiting for unsent records."""
         await asyncio.gather(self._producer.close(timeout=0), self._consumer.close(), self._admin.close())
 
     async def _find_or_create(self) -> TopicInfo:

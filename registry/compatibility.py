@@ -42,24 +42,27 @@ def judge(state: State, answers: Answers, subject: str, content: Content, only: 
             continue
         for difference in answer:
             is_refused = difference.is_incompatible or (config.get("strict") and not difference.is_remark)
-            found = errors if is_refused else warnings
-            found.setdefault(str(difference), old.version)
+            findings = errors if is_refused else warnings
+            findings.setdefault(str(difference), old.version)
     return Verdict(_messages(errors), _messages(warnings))
 
 
 def _same_group(versions: list[Version], content: Content, group: str | None) -> list[Version]:
-    """With a `compatibilityGroup`, only versions that agree in this property of their metadata are compared."""
+    """Returns the versions to compare a schema with.
+
+    With a `compatibilityGroup`, only versions that agree in this property of their metadata are compared.
+    """
     if not group:
         return versions
     value = (content.metadata or {}).get("properties", {}).get(group)
-    return [each for each in versions if each.properties.get(group) == value]
+    return [version for version in versions if version.properties.get(group) == value]
 
 
 def _other_format(content: Content, old: Version) -> str:
     return f"The format changes from {old.content.type} to {content.type}. Use a new subject, or the level NONE."
 
 
-def _messages(found: dict[str, int]) -> list[str]:
-    messages = [f"{text} (Compared with version {version}.)" for text, version in found.items()]
+def _messages(findings: dict[str, int]) -> list[str]:
+    messages = [f"{text} (Compared with version {version}.)" for text, version in findings.items()]
     more = len(messages) - _MESSAGES_MAX
     return messages if more <= 0 else [*messages[:_MESSAGES_MAX], f"There are {more} more."]

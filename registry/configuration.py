@@ -15,7 +15,10 @@ MODES: Final = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
 
 
 def check_writable(state: State, scope: str) -> None:
-    """:raises RegistryError: the scope is read-only"""
+    """Checks that the mode of the scope allows changes.
+
+    :raises RegistryError: the scope is read-only
+    """
     if (mode := state.mode(scope)).startswith("READONLY"):
         raise RegistryError(Code.NOT_PERMITTED, f"{_name(scope)} is in {mode} mode. Set the mode READWRITE first.")
 
@@ -60,31 +63,31 @@ def get_mode(state: State, scope: str, *, inherited: bool) -> Json:
 
 
 def set_mode(state: State, scope: str, mode: str, *, force: bool) -> Decision:
-    """Without `force`, IMPORT needs a scope without live versions. It deletes nothing."""
+    """Sets the mode of a scope. Without `force`, IMPORT needs a scope without live versions. It deletes nothing."""
     check_name(scope, may_be_context=True)
     begins_import = mode == "IMPORT" and state.mode(scope) != "IMPORT" and not force
-    if begins_import and any(is_within(each, scope) and state.versions(each) for each in state.subjects):
+    if begins_import and any(is_within(subject, scope) and state.versions(subject) for subject in state.subjects):
         raise RegistryError(Code.NOT_PERMITTED, f"{_name(scope)} has schemas. To import anyway, add force=true.")
     value = {"mode": mode}
     return Decision(value, None if state.modes.get(scope) == mode else Change(Item(KeyType.MODE, scope), value))
 
 
 def modes_within(state: State, scope: str) -> list[str]:
-    """The scopes whose modes a recursive delete removes. For the registry, they are in the default context."""
-    return [each for each in state.modes if scope in (each, join(split(each)[0], ""))]
+    """Returns the scopes whose modes a recursive delete removes. For the registry, they are in the default context."""
+    return [candidate for candidate in state.modes if scope in (candidate, join(split(candidate)[0], ""))]
 
 
 def delete_mode(state: State, scope: str, within: list[str]) -> Decision:
-    """Also removes the modes of the scopes `within` it. Responds with the scope's own old mode."""
+    """Removes the mode of a scope, and those of the scopes `within` it. Responds with the scope's own old mode."""
     if scope and scope not in state.modes and not within:
         raise RegistryError(Code.SUBJECT_NOT_FOUND, f"{_name(scope)} has no mode of its own.")
     response = get_mode(state, scope, inherited=scope not in state.modes)
-    removed = [each for each in dict.fromkeys((scope, *within)) if each in state.modes]
+    removed = [name for name in dict.fromkeys((scope, *within)) if name in state.modes]
     return Decision(response, _removal(KeyType.MODE, *removed) if removed else None)
 
 
 def _removal(key_type: KeyType, *scopes: str) -> Change:
-    return Change(Item(KeyType.REMOVE, scopes[0]), {}, tuple(Item(key_type, each) for each in scopes))
+    return Change(Item(KeyType.REMOVE, scopes[0]), {}, tuple(Item(key_type, scope) for scope in scopes))
 
 
 def _name(scope: str) -> str:

@@ -58,13 +58,20 @@ class Answers(dict[Question, Any]):
     """The sandbox's answers for one request. An `InvalidSchemaError` is an answer, too."""
 
     def to_all(self, questions: Sequence[Question]) -> list[Any]:
-        """:raises Unanswered: with all that are missing"""
+        """Returns the answers to these questions.
+
+        :raises Unanswered: some are missing; it lists them all
+        """
         if missing := [question for question in questions if question not in self]:
             raise Unanswered(missing)
         return [self[question] for question in questions]
 
     def to(self, question: Question) -> Any:
-        """:raises Unanswered, RegistryError: the second if the schema is not valid"""
+        """Returns the answer to one question.
+
+        :raises Unanswered: the answer is missing
+        :raises RegistryError: the schema is not valid
+        """
         (answer,) = self.to_all([question])
         if isinstance(answer, InvalidSchemaError):
             raise RegistryError(Code.INVALID_SCHEMA, f"Invalid schema: {answer}")

@@ -97,7 +97,7 @@ class DecisionRunner:
         if question in self._cache:
             return
         schema = question.schema
-        imported = sum(len(each.name) + len(each.text) + _ENTRY_OVERHEAD for each in schema.imports)
+        imported = sum(len(imported.name) + len(imported.text) + _ENTRY_OVERHEAD for imported in schema.imports)
         size = characters + len(schema.text) + imported + _ENTRY_OVERHEAD
         self._cache[question] = (answer, size)
         self._cached_characters += size

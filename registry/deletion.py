@@ -25,12 +25,12 @@ def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
     if permanent:
         if live:
             raise RegistryError(Code.SUBJECT_NOT_SOFT_DELETED, f"The subject '{subject}' {_STILL_LIVE}")
-        return _hard_delete(state, versions, [each.version for each in versions])
+        return _hard_delete(state, versions, [version.version for version in versions])
     if not live:
         raise RegistryError(Code.SUBJECT_SOFT_DELETED, f"The subject '{subject}' {_ALREADY_HIDDEN}")
     _check_unreferenced(state, live, permanent=False)
     value = {"subject": subject, "version": versions[-1].version}
-    return Decision([each.version for each in live], Change(Item(KeyType.DELETE_SUBJECT, subject), value))
+    return Decision([version.version for version in live], Change(Item(KeyType.DELETE_SUBJECT, subject), value))
 
 
 def delete_version(state: State, subject: str, number: int, *, permanent: bool) -> Decision:
@@ -59,19 +59,21 @@ def removing(state: State, versions: list[Version], decision: Decision) -> Decis
     """Prepares a decision that removes these versions for good: their ids must not be given again."""
     _check_unreferenced(state, versions, permanent=True)
     context, ending = versions[0].context, _ending_ids(state, versions)
-    if new := [each for each in ending if (context, each[0]) not in state.deleted_ids][:_IDS_PER_RECORD]:
+    if new := [id_and_guid for id_and_guid in ending if (context, id_and_guid[0]) not in state.deleted_ids][
+        :_IDS_PER_RECORD
+    ]:
         note = Change(Item(KeyType.DELETED_IDS, context, new[0][0]), {"ids": new})
         return Decision(None, note, is_preparation=True)
     return decision._replace(ends_ids=bool(ending))
 
 
 def _ending_ids(state: State, versions: list[Version]) -> list[tuple[int, str]]:
-    """The ids that no other version has, with their GUIDs."""
+    """Returns the ids that no other version has, with their GUIDs."""
     leaving = set(map(item_of, versions))
     ending = {
-        each.id: each.content.guid()
-        for each in versions
-        if leaving.issuperset(map(item_of, state.with_id(each.context, each.id)))
+        version.id: version.content.guid()
+        for version in versions
+        if leaving.issuperset(map(item_of, state.with_id(version.context, version.id)))
     }
     return sorted(ending.items())
 
@@ -80,9 +82,9 @@ def _check_unreferenced(state: State, versions: list[Version], *, permanent: boo
     leaving = set(map(item_of, versions))
     for version in versions:
         ids = {
-            each.id
-            for each in state.referrers(version)
-            if (permanent or not each.deleted) and item_of(each) not in leaving
+            referrer.id
+            for referrer in state.referrers(version)
+            if (permanent or not referrer.deleted) and item_of(referrer) not in leaving
         }
         if ids:
             raise RegistryError(
@@ -98,5 +100,5 @@ def _settings(state: State, subject: str) -> tuple[Item, ...]:
 
 
 def item_of(version: Version) -> Item:
-    """What the records of a version are about."""
+    """Returns what the records of a version are about."""
     return Item(KeyType.SCHEMA, version.subject, version.version)

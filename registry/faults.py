@@ -35,7 +35,7 @@ class RegistryAgent(Agent):
         super().__init__(REGISTRY_ID, control_socket, end_fetches=lambda: None)
 
     def faults_for(self, request: SeenRequest) -> list[ActiveFault]:
-        return [each for each in super().faults_for(request) if each.rule.selector.is_for_registry]
+        return [fault for fault in super().faults_for(request) if fault.rule.selector.is_for_registry]
 
     def wrap(self, app: ASGIApp) -> ASGIApp:
         """Returns the application with faults. Nothing may be put around it, because it closes connections."""
@@ -92,7 +92,7 @@ class _Call:
 
         await self._app(self._scope, self._receive, keep)
         first, *parts = sent
-        return _Response(first["status"], first.get("headers", []), b"".join(each.get("body", b"") for each in parts))
+        return _Response(first["status"], first.get("headers", []), b"".join(part.get("body", b"") for part in parts))
 
     async def _receive(self) -> Message:
         """Hides a client's disconnect from the application, so that the work continues."""
@@ -150,7 +150,7 @@ def _seen(scope: Scope) -> SeenRequest | None:
 
 
 def _user(authorization: bytes) -> str | None:
-    """The name that a client gives for a Basic login. Without a colon, it could be a secret."""
+    """Returns the name that a client gives for a Basic login. Without a colon, it could be a secret."""
     scheme, _, login = authorization.partition(b" ")
     with contextlib.suppress(ValueError):
         user, colon, _ = base64.b64decode(login).decode().partition(":")

@@ -31,7 +31,11 @@ class Follower:
         self.awaited: dict[int, bool] = {}  # by the `node` of a write: whether it was seen to count
 
     async def load(self) -> None:
-        """Reads the whole log into a new state. :raises LogError, UnusableTopicError"""
+        """Reads the whole log into a new state.
+
+        :raises LogError: the log cannot be read
+        :raises UnusableTopicError: the topic cannot serve as the registry's log
+        """
         clock = asyncio.get_running_loop().time
         while True:
             started, replay = clock(), self._new_replay()

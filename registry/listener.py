@@ -93,7 +93,10 @@ class Listeners:
     """All ports of the API. They are held from the start, and refuse connections until `serve` is called."""
 
     def __init__(self, settings: RegistrySettings) -> None:
-        """:raises KafkaConfigurationError: the certificates cannot be used"""
+        """Loads the certificates, without opening a port yet.
+
+        :raises KafkaConfigurationError: the certificates cannot be used
+        """
         self.urls: list[Listener] = []  # with the actual ports
         self.limits: Final = HttpLimits(settings.connections_max)
         self._settings = settings
@@ -106,7 +109,10 @@ class Listeners:
         self._log = BoundedLog(logger)
 
     def hold(self) -> None:
-        """:raises OSError: a port cannot be used; says what to do"""
+        """Reserves the port of each listener.
+
+        :raises OSError: a port cannot be used; says what to do
+        """
         for listener in self._settings.listeners:
             try:
                 held = hold_port(*listener.address)
@@ -116,7 +122,10 @@ class Listeners:
             self._sockets |= dict.fromkeys(held, self.urls[-1])
 
     def serve(self, app: ASGIApp) -> None:
-        """:raises OSError: another program has taken a port"""
+        """Starts to serve the application on all listeners.
+
+        :raises OSError: another program has taken a port
+        """
         config = uvicorn.Config(
             app,
             interface="asgi3",

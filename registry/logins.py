@@ -50,7 +50,7 @@ class Logins:
         *,
         users: PasswordFile | None = None,
     ) -> None:
-        """With `users`, only they can log in."""
+        """Starts with an empty cache of logins. With `users`, only they can log in."""
         self.failures = 0
         self.users: Final = users
         self._brokers = brokers
@@ -147,7 +147,10 @@ def _too_many() -> RegistryError:
 
 
 def _parse(authorization: str) -> Credentials:
-    """:raises RegistryError: it is neither Basic (RFC 7617) nor Bearer (RFC 6750)"""
+    """Returns the credentials in an Authorization header.
+
+    :raises RegistryError: it is neither Basic (RFC 7617) nor Bearer (RFC 6750)
+    """
     scheme, _, value = authorization.strip().partition(" ")
     if value and len(value) <= _HEADER_LENGTH_MAX:
         if scheme.lower() == "bearer":

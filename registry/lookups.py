@@ -17,16 +17,19 @@ IMPORTED_CHARACTERS_MAX: Final = 8_000_000
 
 
 def versions_of(state: State, subject: str, *, deleted: bool = False) -> list[Version]:
-    """Returns at least one version, oldest first. :raises RegistryError"""
-    if found := state.versions(subject, deleted=deleted):
-        return found
+    """Returns at least one version, oldest first.
+
+    :raises RegistryError: the subject or the version does not exist
+    """
+    if versions := state.versions(subject, deleted=deleted):
+        return versions
     raise RegistryError(
         Code.SUBJECT_NOT_FOUND, f"Subject '{subject}' was not found. Check the name, or register a schema under it."
     )
 
 
 def no_such_version(subject: str, number: int) -> RegistryError:
-    """The error for a version that is missing or hidden."""
+    """Returns the error for a version that is missing or hidden."""
     name = "'latest'" if number == LATEST else number
     return RegistryError(
         Code.VERSION_NOT_FOUND, f"Version {name} of '{subject}' was not found. List the subject's versions."
@@ -34,12 +37,15 @@ def no_such_version(subject: str, number: int) -> RegistryError:
 
 
 def version_of(state: State, subject: str, number: int, *, deleted: bool = False) -> Version:
-    """`number` can be `LATEST`. :raises RegistryError"""
+    """Returns the version of a subject with this number, which can be `LATEST`.
+
+    :raises RegistryError: the subject or the version does not exist
+    """
     versions = versions_of(state, subject, deleted=deleted)
-    found = versions[-1] if number == LATEST else state.version(subject, number)
-    if found is None or (found.deleted and not deleted):
+    version = versions[-1] if number == LATEST else state.version(subject, number)
+    if version is None or (version.deleted and not deleted):
         raise no_such_version(subject, number)
-    return found
+    return version
 
 
 def with_id(state: State, schema_id: int, hint: str) -> tuple[list[Version], bool]:
@@ -48,28 +54,34 @@ def with_id(state: State, schema_id: int, hint: str) -> tuple[list[Version], boo
     The second value is False if a newer state could point to another context.
     """
     context, name = split(hint)
-    found = state.with_id(context, schema_id)
-    if context != DEFAULT_CONTEXT or not name or any(each.subject == name for each in found):
-        return found, True
+    holders = state.with_id(context, schema_id)
+    if context != DEFAULT_CONTEXT or not name or any(version.subject == name for version in holders):
+        return holders, True
     for other in state.contexts():
         elsewhere = state.with_id(other, schema_id)
-        if any(each.subject == join(other, name) for each in elsewhere):
+        if any(version.subject == join(other, name) for version in elsewhere):
             return elsewhere, False
-    return found, False
+    return holders, False
 
 
 def pin(state: State, context: str, reference: Reference, *, deleted: bool) -> Reference:
-    """Checks that a reference has a target, and replaces `LATEST` with its number. :raises RegistryError"""
+    """Checks that a reference has a target, and replaces `LATEST` with its number.
+
+    :raises RegistryError: the subject or the version does not exist
+    """
     subject = qualify(reference.subject, context)
     try:
-        found = version_of(state, subject, reference.version, deleted=deleted and reference.version != LATEST)
+        target = version_of(state, subject, reference.version, deleted=deleted and reference.version != LATEST)
     except RegistryError:
         raise _missing(reference) from None
-    return reference._replace(version=found.version)
+    return reference._replace(version=target.version)
 
 
 def resolve(state: State, context: str, content: Content) -> Schema:
-    """Returns the schema with its imports. Where two have one name, a direct reference wins. :raises RegistryError"""
+    """Returns the schema with its imports. Where two have one name, a direct reference wins.
+
+    :raises RegistryError: the subject or the version does not exist
+    """
     if content.type not in SchemaType.__members__:
         raise RegistryError(Code.INVALID_SCHEMA, f"The schema type {content.type} is not supported.")
     direct = {reference.name: reference for reference in content.references}
@@ -91,21 +103,21 @@ def resolve(state: State, context: str, content: Content) -> Schema:
             visit(inner, target.context, depth + 1)
         imports.append(Import(reference.name, target.content.text))
 
-    for each in content.references:
-        visit(each, context, 1)
-    if sum(len(each.text) for each in imports) > IMPORTED_CHARACTERS_MAX:
+    for reference in content.references:
+        visit(reference, context, 1)
+    if sum(len(imported.text) for imported in imports) > IMPORTED_CHARACTERS_MAX:
         raise _too_many(f"{IMPORTED_CHARACTERS_MAX} characters")
     return Schema(SchemaType(content.type), content.text, tuple(imports))
 
 
 def referenced_subjects(state: State, context: str, *contents: Content) -> list[str]:
-    """The subjects that the references name, and then those that they lead to. They need not exist."""
-    references = (each for content in contents for each in content.references)
-    places = list(dict.fromkeys((qualify(each.subject, context), each.version) for each in references))
+    """Returns the subjects that the references name, and then those that they lead to. They need not exist."""
+    references = (reference for content in contents for reference in content.references)
+    places = list(dict.fromkeys((qualify(reference.subject, context), reference.version) for reference in references))
     seen = set(places)
     for subject, number in places:  # which grows
         target = next(reversed(state.versions(subject)), None) if number == LATEST else state.version(subject, number)
-        further = [] if target is None else [each for each in target.referenced() if each not in seen]
+        further = [] if target is None else [place for place in target.referenced() if place not in seen]
         seen.update(further)
         places += further
     return list(dict.fromkeys(subject for subject, _ in places))

@@ -39,12 +39,12 @@ class RequestMetrics:
             for (method, status), count in self._counts.items()
         )
         yield counter("klamm_registry_requests_total", "Requests, by method and HTTP status.", *counts)
-        durations = [each for method, of in self._durations.items() for each in of.samples(label("method", method))]
+        durations = [sample for method, of in self._durations.items() for sample in of.samples(label("method", method))]
         yield Family("klamm_registry_request_seconds", Kind.HISTOGRAM, "How long requests take.", durations)
 
 
 def store_families(store: Store) -> Iterator[Family]:
-    """The size of the registry, and what this instance has done with its topic."""
+    """Yields metrics on the size of the registry, and on what this instance has done with its topic."""
     for name, count in store.counts().items():
         yield gauge(f"klamm_registry_{name}", f"All {name}, including soft-deleted ones.", count)
     yield gauge("klamm_registry_stored_bytes", "Estimated size of versions, settings and contexts.", store.stored_bytes)

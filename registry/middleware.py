@@ -58,15 +58,17 @@ def with_cors(app: ASGIApp, settings: RegistrySettings) -> ASGIApp:
     Only a page that is named in full may use a login that the browser adds by itself. Some browsers show a certificate
     even if the page may not use it, so then only such a page counts as allowed.
     """
-    loose = [each for each in settings.origins if "*" in each or each == "null"]  # any page can give itself "null"
-    pattern = "|".join(re.escape(each).replace(r"\*", ".*") for each in loose) or None
+    loose = [
+        origin for origin in settings.origins if "*" in origin or origin == "null"
+    ]  # any page can give itself "null"
+    pattern = "|".join(re.escape(pattern).replace(r"\*", ".*") for pattern in loose) or None
     cors = partial(CORSMiddleware, app, allow_methods=settings.page_methods, allow_headers=settings.page_headers)
     named = cors(allow_origins=set(settings.origins).difference(loose), allow_credentials=True)
     others = cors(allow_origins=loose, allow_origin_regex=pattern)
 
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
         origin, choices = Headers(scope=scope).get("origin"), (named,) if scope.get(CERTIFICATE) else (named, others)
-        chosen = next((each for each in choices if origin and each.is_allowed_origin(origin)), None)
+        chosen = next((cors for cors in choices if origin and cors.is_allowed_origin(origin)), None)
         scope[_IS_ALLOWED_PAGE] = chosen is not None and scope["method"] in chosen.allow_methods
         await (chosen or app)(scope, receive, send)
 
@@ -79,7 +81,10 @@ class RequestMiddleware:
     def __init__(
         self, app: ASGIApp, logins: Callable[[], Logins | None], names: Collection[str], metrics: RequestMetrics
     ) -> None:
-        """`logins` returns None while everybody may do everything. `names` are the registry's own, in lower case."""
+        """Wraps an application.
+
+        `logins` returns None while everybody may do everything. `names` are the registry's own, in lower case.
+        """
         self._app = app
         self._logins = logins
         self._names = names

@@ -27,7 +27,10 @@ class PasswordFile:
     """Reads the files once. `remarks` has the lines to log about them."""
 
     def __init__(self, jaas_file: str | None, realm: str, roles: Collection[str]) -> None:
-        """A user needs one of the `roles`. Among them, `*` stands for any role, and `**` for none at all."""
+        """Reads the password file of a realm.
+
+        A user needs one of the `roles`. Among them, `*` stands for any role, and `**` for none at all.
+        """
         self.remarks: list[str] = []
         self.with_role: set[str] = set()
         self._checks: dict[str, Callable[[str], bool]] = {}
@@ -46,7 +49,7 @@ class PasswordFile:
                 self.remarks.append(f"{user} cannot log in: this kind of password cannot be checked")
 
     def accepts(self, user: str, password: str) -> bool:
-        """True if the password is right. The time that it takes does not tell how much of it is."""
+        """Returns True if the password is right. The time that it takes does not tell how much of it is."""
         return self._checks.get(user, _NOBODY)(password) and user in self._checks and bool(password)
 
 
@@ -62,7 +65,10 @@ def _path(jaas_file: str | None, realm: str) -> Path:
 
 
 def _check_for(stored: str) -> Callable[[str], bool]:
-    """:raises ValueError: the entry is damaged, or of an unknown kind"""
+    """Returns a function that checks a password against a stored entry.
+
+    :raises ValueError: the entry is damaged, or of an unknown kind
+    """
     kind, _, rest = stored.partition(":")
     if stored.startswith("CRYPT:"):  # Python 3.13 no longer has a module for this function of the C library
         crypt = ctypes.CFUNCTYPE(*[ctypes.c_char_p] * 3)(("crypt", ctypes.CDLL(ctypes.util.find_library("crypt"))))

@@ -44,7 +44,7 @@ class KeyType(StrEnum):
     REMOVE = "REMOVE"  # has nothing but `removes`
 
 
-_KEY_TYPES: Final = {each.value: each for each in KeyType}
+_KEY_TYPES: Final = {key_type.value: key_type for key_type in KeyType}
 _SCHEMA: Final = KeyType.SCHEMA  # an enum is slow to ask for its members
 
 
@@ -105,7 +105,10 @@ def encode(change: Change, seq: int, node: int, topic: str, owner: str = "") -> 
 
 
 def decode_key(data: bytes | None) -> Key:
-    """:raises UnreadableRecordError: also for a key type that is not known"""
+    """Decodes the key of a record.
+
+    :raises UnreadableRecordError: also for a key type that is not known
+    """
     try:
         key = _parse(data or b"")
         key_type = _KEY_TYPES[key["keytype"]]
@@ -147,7 +150,7 @@ def _value_of(item: Item, value: Json) -> Any:
         case KeyType.DELETE_SUBJECT:
             return _typed(value.get("version", 2**31), int)
         case KeyType.CONFIG:
-            return {key: each for key, each in value.items() if each is not None and key not in _NO_SETTINGS}
+            return {key: setting for key, setting in value.items() if setting is not None and key not in _NO_SETTINGS}
         case KeyType.MODE:
             return _typed(value["mode"], str)
         case KeyType.DELETED_IDS:
@@ -159,7 +162,7 @@ _NO_SETTINGS: Final = ("subject", "offset", "ts")
 
 
 def _version(item: Item, value: Json, timestamp_ms: int) -> Version:
-    """Most of a start is spent here, so the usual record takes few calls."""
+    """Decodes a stored version. Most of a start is spent here, so the usual record takes few calls."""
     get = value.get
     schema_type, text, schema_id = get("schemaType") or "AVRO", value["schema"], value["id"]
     if type(schema_type) is not str or type(text) is not str or type(schema_id) is not int:
@@ -173,7 +176,7 @@ def _version(item: Item, value: Json, timestamp_ms: int) -> Version:
 
 
 def _parse(data: bytes) -> Any:
-    """Like `json.loads`, which spends as long on the spaces around a small object as on the object."""
+    """Parses JSON. `json.loads` would spend as long on the spaces around a small object as on the object."""
     text = data.decode().strip(" \t\r\n")
     value, end = _parse_start(text)
     if end != len(text):

@@ -39,12 +39,12 @@ class Submission(NamedTuple):
 def look_up(state: State, answers: Answers, submission: Submission, *, deleted: bool) -> Version:
     """Returns the subject's version with this schema. :raises RegistryError"""
     versions = versions_of(state, submission.subject, deleted=deleted)
-    found = _find(state, answers, _prepared(state, submission, deleted=True), versions)
-    if found is None:
+    version = _find(state, answers, _prepared(state, submission, deleted=True), versions)
+    if version is None:
         raise RegistryError(
             Code.SCHEMA_NOT_FOUND, f"Schema was not found under '{submission.subject}'. Register it first."
         )
-    return found
+    return version
 
 
 def try_out(state: State, answers: Answers, submission: Submission, number: int | None) -> Verdict:
@@ -67,9 +67,11 @@ def register(state: State, answers: Answers, submission: Submission, now_ms: int
         return _import(state, answers, submission, submission.id, now_ms)
     submission = submission._replace(id=submission.id or None)  # some clients send 0 for none
     versions = state.versions(subject)[-1 if submission.version == LATEST else 0 :]
-    found = _find(state, answers, submission, [v for v in versions if submission.version in (None, LATEST, v.version)])
-    if found and submission.id in (None, found.id):
-        return Decision(found.to_brief_json())
+    existing = _find(
+        state, answers, submission, [v for v in versions if submission.version in (None, LATEST, v.version)]
+    )
+    if existing and submission.id in (None, existing.id):
+        return Decision(existing.to_brief_json())
     submission = _prepared(state, submission, deleted=_is_unvalidated(state, subject))
     _check_mode(state, submission)
     number = _next_version(state, subject)
@@ -90,9 +92,9 @@ def register(state: State, answers: Answers, submission: Submission, now_ms: int
 
 
 def _superseded(state: State, version: Version) -> tuple[Item, ...]:
-    """A schema that is registered again replaces its soft-deleted versions, unless a reference needs them."""
-    same = (each for each in state.with_id(version.context, version.id) if each.subject == version.subject)
-    return tuple(item_of(each) for each in same if each.deleted and not state.referrers(each))
+    """Returns the soft-deleted versions that this one replaces: those with its schema that no reference needs."""
+    same = (holder for holder in state.with_id(version.context, version.id) if holder.subject == version.subject)
+    return tuple(item_of(holder) for holder in same if holder.deleted and not state.referrers(holder))
 
 
 def _verdict(state: State, answers: Answers, submission: Submission, only: Version | None = None) -> Verdict:
@@ -139,9 +141,9 @@ def _import(state: State, answers: Answers, submission: Submission, schema_id: i
     elif not submission.force:
         _check_not_reused(state, context, schema_id, spellings)
     wanted = None if submission.version == LATEST else submission.version
-    for each in holders:
-        if each.subject == subject and not each.deleted and wanted in (None, each.version):
-            return Decision(each.to_brief_json())
+    for holder in holders:
+        if holder.subject == subject and not holder.deleted and wanted in (None, holder.version):
+            return Decision(holder.to_brief_json())
     number = wanted or _next_version(state, subject)
     decision = _add(Version(subject, number, schema_id, guid, content, False, now_ms), [])
     if (taken := state.version(subject, number)) is None or taken.id == schema_id:
@@ -153,7 +155,7 @@ def _import(state: State, answers: Answers, submission: Submission, schema_id: i
 
 def _check_not_reused(state: State, context: str, schema_id: int, spellings: tuple[Content, ...]) -> None:
     harmless = (*spellings, Content(SchemaType.AVRO, placeholder_text(schema_id)))
-    if state.deleted_ids.get((context, schema_id)) not in (None, *(each.guid() for each in harmless)):
+    if state.deleted_ids.get((context, schema_id)) not in (None, *(spelling.guid() for spelling in harmless)):
         raise RegistryError(
             Code.NOT_PERMITTED,
             f"The id {schema_id} belonged to another schema, which was deleted permanently. Old records and running "
@@ -164,7 +166,7 @@ def _check_not_reused(state: State, context: str, schema_id: int, spellings: tup
 def _prepared(state: State, submission: Submission, *, deleted: bool) -> Submission:
     context, content = split(submission.subject)[0], submission.content
     normalize = submission.normalize or bool(state.config(submission.subject).get("normalize"))
-    references = tuple(pin(state, context, each, deleted=deleted) for each in content.references)
+    references = tuple(pin(state, context, reference, deleted=deleted) for reference in content.references)
     return submission._replace(content=content._replace(references=references), normalize=normalize)
 
 
@@ -211,32 +213,32 @@ def _find(state: State, answers: Answers, submission: Submission, versions: list
     plain, number = _split_version(wanted.metadata)
     metadata = (plain, _configured(state, submission.subject, plain))
     candidates = [
-        each
-        for each in reversed(versions)
-        if each.content.type == wanted.type
-        and sorted(each.content.references) == sorted(wanted.references)
-        and (wanted.metadata is None or _split_version(each.content.metadata)[0] in metadata)
-        and (number is None or number == each.properties.get(_VERSION, str(each.version)))
-        and (wanted.rule_set is None or rule_texts(each.content.rule_set) == rule_texts(wanted.rule_set))
+        version
+        for version in reversed(versions)
+        if version.content.type == wanted.type
+        and sorted(version.content.references) == sorted(wanted.references)
+        and (wanted.metadata is None or _split_version(version.content.metadata)[0] in metadata)
+        and (number is None or number == version.properties.get(_VERSION, str(version.version)))
+        and (wanted.rule_set is None or rule_texts(version.content.rule_set) == rule_texts(wanted.rule_set))
     ]
-    candidates.sort(key=lambda each: (each.deleted, each.content.metadata != wanted.metadata))
-    if found := next((each for each in candidates if each.content.text == wanted.text), None):
-        return found
+    candidates.sort(key=lambda version: (version.deleted, version.content.metadata != wanted.metadata))
+    if same_text := next((version for version in candidates if version.content.text == wanted.text), None):
+        return same_text
     forms = _forms(state, answers, submission)
-    if found := next((each for each in candidates if each.content.text == forms.stored), None):
-        return found
+    if same_text := next((version for version in candidates if version.content.text == forms.stored), None):
+        return same_text
     # Imported texts are spelled as their registry did, and a Protobuf file comes as source or as a descriptor.
     is_loose = submission.normalize or wanted.type == SchemaType.PROTOBUF
-    questions = [Check(resolve(state, each.context, each.content)) for each in candidates]
-    for each, old in zip(candidates, answers.to_all(questions), strict=True):
+    questions = [Check(resolve(state, version.context, version.content)) for version in candidates]
+    for candidate, old in zip(candidates, answers.to_all(questions), strict=True):
         if isinstance(old, Forms) and (old.normalized == forms.normalized if is_loose else old.stored == forms.stored):
-            return each
+            return candidate
     return None
 
 
 def _id_for(state: State, context: str, content: Content) -> int:
-    same = {each.id for each in state.with_guid(content.guid()) if each.context == context}
-    known = [each for each in same if state.with_id(context, each)[-1].content == content]
+    same = {version.id for version in state.with_guid(content.guid()) if version.context == context}
+    known = [schema_id for schema_id in same if state.with_id(context, schema_id)[-1].content == content]
     return min(known, default=state.highest_ids.get(context, 0) + 1)
 
 

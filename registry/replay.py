@@ -67,21 +67,30 @@ class Replay:
         return None
 
     def owner_of(self, item: Item, writer: str) -> str:
-        """An item stays with the user who created it, so that nobody can pass stored bytes on to somebody else."""
+        """Returns the owner of an item, which is `writer` if it is new.
+
+        An item stays with the user who created it, so that nobody can pass stored bytes on to somebody else.
+        """
         return self._current[item].owner if item in self._current else writer
 
     def obsolete_keys(self) -> list[bytes]:
-        """The keys that can get a tombstone now, in any order and by any instance."""
-        return [key for key, each in self._obsolete.items() if not any(map(self._obsolete.__contains__, each.after))]
+        """Returns the keys that can get a tombstone now, in any order and by any instance."""
+        return [
+            key for key, obsolete in self._obsolete.items() if not any(map(self._obsolete.__contains__, obsolete.after))
+        ]
 
     def is_shifted_copy(self) -> bool:
-        """Whether the topic was copied to other offsets, so that its schemas are void though they were acknowledged."""
+        """Returns whether the topic was copied to other offsets, so that its schemas are void though they were
+        acknowledged.
+        """
         from_klamm = any(key.topic is not None for key in self._misplaced.values())
         return from_klamm or len(self._misplaced) > len(self._current)  # Redpanda leaves its few void records
 
     def _change(self, item: Item, owner: str, key: bytes, data: bytes, record: LogRecord) -> None:
         value, removes = decode_value(item, data, record.timestamp)
-        stored = _Stored(item, key, tuple(old for each in removes for old in self._remove(each)) if removes else ())
+        stored = _Stored(
+            item, key, tuple(old for removed in removes for old in self._remove(removed)) if removes else ()
+        )
         if item.type is _REMOVE:
             self._retire(stored)
             return

@@ -74,11 +74,11 @@ class ClusterAccess:
     async def allowed(
         self, scope: Mapping[str, Any], action: Action, subjects: Collection[str | None]
     ) -> Collection[str | None]:
-        """See `Access.allowed`."""
+        """Returns the subjects on which the caller may perform the action. See `Access.allowed`."""
         caller: Caller | None = scope[CALLER]
         if caller is None:
             return subjects
-        needed = {each: rights_for(action, each) for each in subjects}
+        needed = {subject: rights_for(action, subject) for subject in subjects}
         held = await self._held(caller, needed.values())
         return {subject for subject, rights in needed.items() if not held.isdisjoint(rights)}
 

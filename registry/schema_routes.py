@@ -21,66 +21,66 @@ async def get_by_id(call: Call, number: str) -> Json:
     del response["id"]
     if call.flag("includeSubjects"):  # Karapace's parameter
         holders = sorted(await _with_id(call, number), key=attrgetter("timestamp_ms"))
-        response["subjects"] = list(dict.fromkeys(each.subject for each in holders if not each.deleted))
+        response["subjects"] = list(dict.fromkeys(holder.subject for holder in holders if not holder.deleted))
     if call.flag("fetchMaxId"):
         response["maxId"] = (await call.store.current()).highest_ids[version.context]
     return response
 
 
 async def get_text(call: Call, number: str) -> str:
-    """The schema alone."""
+    """Returns only the text of the schema with this id."""
     return (await call.formatted(await _known(call, number))).content.text
 
 
 async def list_subjects(call: Call, number: str) -> list[str]:
-    """The subjects that have an id."""
+    """Returns the subjects that have an id."""
     return call.page(list(dict.fromkeys(subject for subject, _ in await _places(call, number))))
 
 
 async def list_versions(call: Call, number: str) -> list[Json]:
-    """The versions that have an id."""
+    """Returns the versions that have an id."""
     return call.page([{"subject": subject, "version": version} for subject, version in await _places(call, number)])
 
 
 async def get_by_guid(call: Call, guid: str) -> Json:
-    """Like `get_by_id`."""
-    found = await call.readable((await call.store.recent()).with_guid(guid.lower())) or await _with_guid(call, guid)
-    version = await call.formatted(_first_holder(found))
+    """Returns the schema with this GUID, like `get_by_id`."""
+    holders = await call.readable((await call.store.recent()).with_guid(guid.lower())) or await _with_guid(call, guid)
+    version = await call.formatted(_first_holder(holders))
     return {"guid": version.guid} | version.content.to_json() | {"ts": version.timestamp_ms, "deleted": version.deleted}
 
 
 async def list_ids(call: Call, guid: str) -> list[Json]:
-    """The ids that a GUID has in all contexts."""
-    ids = sorted({(each.context, each.id) for each in await _with_guid(call, guid)})
+    """Returns the ids that a GUID has in all contexts."""
+    ids = sorted({(version.context, version.id) for version in await _with_guid(call, guid)})
     return [{"context": context, "id": schema_id} for context, schema_id in ids]
 
 
 async def list_schemas(call: Call) -> AsyncIterator[Json]:
-    """The versions of many subjects, with their schemas."""
+    """Returns the versions of many subjects, with their schemas."""
     call.refuse("aliases", "ruleType", "resourceType", "associationType", "lifecycle", "findTags")
     state, prefix = await call.store.current(), call.prefix()
     only_deleted = call.flag("deletedOnly")
     deleted, first = call.flag("deleted") or only_deleted, -1 if call.flag("latestOnly") else 0
-    subjects = sorted(each for each in state.subjects if has_prefix(each, prefix))
-    versions = [each for subject in subjects for each in state.versions(subject, deleted=deleted)[first:]]
-    shown = await call.readable(each for each in versions if each.deleted or not only_deleted)
+    subjects = sorted(subject for subject in state.subjects if has_prefix(subject, prefix))
+    versions = [version for subject in subjects for version in state.versions(subject, deleted=deleted)[first:]]
+    shown = await call.readable(version for version in versions if version.deleted or not only_deleted)
     page = call.page(shown)
-    for each in page if call.query.get("format") else ():
-        await call.formatted(each)  # once the response has begun, it cannot become an error
-    return ((await call.formatted(each)).to_json() for each in page)
+    for version in page if call.query.get("format") else ():
+        await call.formatted(version)  # once the response has begun, it cannot become an error
+    return ((await call.formatted(version)).to_json() for version in page)
 
 
 async def list_types(call: Call) -> list[str]:
-    """The formats."""
+    """Returns the supported schema formats."""
     return sorted(SchemaType)
 
 
 async def list_contexts(call: Call) -> list[str]:
-    """The default context, and those in which the caller may read a subject."""
+    """Returns the default context, and those in which the caller may read a subject."""
     state = await call.store.current()
     shown = await call.readable(next(iter(versions.values())) for versions in state.subjects.values())
-    contexts = sorted({DEFAULT_CONTEXT, *(each.context for each in shown)})
-    return call.page([each for each in contexts if each.startswith(call.query.get("contextPrefix", ""))])
+    contexts = sorted({DEFAULT_CONTEXT, *(version.context for version in shown)})
+    return call.page([context for context in contexts if context.startswith(call.query.get("contextPrefix", ""))])
 
 
 async def delete_context(call: Call, name: str) -> None:
@@ -96,11 +96,11 @@ async def delete_context(call: Call, name: str) -> None:
 async def _known(call: Call, number: str) -> Version:
     state = await call.store.recent()
     hint = _hint(call)
-    found, is_certain = with_id(state, _id(number), hint)
-    if found and not is_certain and not call.store.is_reachable:
+    holders, is_certain = with_id(state, _id(number), hint)
+    if holders and not is_certain and not call.store.is_reachable:
         # Without a cluster, the default context answers for another subject only where no other context is in use.
-        is_certain = found[0].context != DEFAULT_CONTEXT or len(state.contexts()) == 1
-    if is_certain and (shown := await call.readable(found)):
+        is_certain = holders[0].context != DEFAULT_CONTEXT or len(state.contexts()) == 1
+    if is_certain and (shown := await call.readable(holders)):
         return _best(shown, hint)
     return _best(await _with_id(call, number), hint)
 
@@ -110,7 +110,7 @@ def _best(versions: list[Version], hint: str) -> Version:
     if len(versions) == 1:
         return versions[0]
     hinted = join(versions[0].context, split(hint)[1])
-    return min(versions, key=lambda each: (each.subject != hinted, each.deleted))
+    return min(versions, key=lambda version: (version.subject != hinted, version.deleted))
 
 
 def _first_holder(versions: list[Version]) -> Version:
@@ -118,31 +118,31 @@ def _first_holder(versions: list[Version]) -> Version:
     soft-deleted.
     """
     context = min(versions, key=attrgetter("timestamp_ms")).context
-    return min(versions, key=lambda each: (each.context != context, each.id, each.deleted))
+    return min(versions, key=lambda version: (version.context != context, version.id, version.deleted))
 
 
 async def _with_id(call: Call, number: str) -> list[Version]:
-    found, _ = with_id(await call.store.current(), _id(number), _hint(call))
-    return await _shown(call, found, number)
+    holders, _ = with_id(await call.store.current(), _id(number), _hint(call))
+    return await _shown(call, holders, number)
 
 
 async def _with_guid(call: Call, guid: str) -> list[Version]:
     return await _shown(call, (await call.store.current()).with_guid(guid.lower()), guid)
 
 
-async def _shown(call: Call, found: list[Version], name: str) -> list[Version]:
-    if not found:
+async def _shown(call: Call, holders: list[Version], name: str) -> list[Version]:
+    if not holders:
         raise RegistryError(
             Code.SCHEMA_NOT_FOUND, f"Schema {name} was not found. Check that this is the right registry and context."
         )
-    if shown := await call.readable(found):
+    if shown := await call.readable(holders):
         return shown
     raise call.denied(Action.READ, name, f"You may not read any subject that has the schema {name}.", kind="id")
 
 
 async def _places(call: Call, number: str) -> list[tuple[str, int]]:
-    found = await _with_id(call, number)
-    return sorted((each.subject, each.version) for each in found if call.flag("deleted") or not each.deleted)
+    holders = await _with_id(call, number)
+    return sorted((holder.subject, holder.version) for holder in holders if call.flag("deleted") or not holder.deleted)
 
 
 def _hint(call: Call) -> str:

@@ -62,7 +62,7 @@ class RegistryServer:
     left_logs_open: Final = False
 
     def __init__(self, settings: RegistrySettings, control_socket: Path | None = None) -> None:
-        """Only the registry of a test cluster has a `control_socket`."""
+        """Creates the server. Only the registry of a test cluster has a `control_socket`."""
         self._agent: RegistryAgent | None = None
         if control_socket is not None:
             from .faults import RegistryAgent
@@ -92,7 +92,10 @@ class RegistryServer:
         self._problem: str | None = "starting"
 
     async def start_or_stop(self) -> str | None:
-        """:raises OSError, KafkaError: a port, a certificate, the login or the topic cannot be used"""
+        """Starts the registry, unless it is told to stop first.
+
+        :raises OSError, KafkaError: a port, a certificate, the login or the topic cannot be used
+        """
         self._listeners.hold()
         self._sandbox.start()  # while the topic is loaded, so that the first schema need not wait for it
         loading, stopping = asyncio.create_task(self._load()), asyncio.create_task(self.wait_for_stop())
@@ -143,7 +146,7 @@ class RegistryServer:
     def _app(self) -> ASGIApp:
         settings = self._settings
         api = create_app(self._store, self._sandbox, ClusterAccess(self._brokers, settings.cache_ms / 1000))
-        names = {*settings.host_names, *(each.address.host.lower() for each in settings.listeners)}
+        names = {*settings.host_names, *(listener.address.host.lower() for listener in settings.listeners)}
         return RequestMiddleware(api, self._logins_if_needed, names, self._requests)
 
     def _logins_if_needed(self) -> Logins | None:
@@ -174,7 +177,7 @@ class RegistryServer:
             await asyncio.sleep(_FIRST_RETRY_S if time.monotonic() < patient_until_s else _RETRY_S)
 
     async def _watch_brokers(self) -> None:
-        """Also notices if the cluster begins to check ACLs."""
+        """Probes the brokers regularly, and so also notices if the cluster begins to check ACLs."""
         while True:
             await asyncio.sleep(_PROBE_S)
             problem = None
@@ -217,5 +220,5 @@ def _making_long_lived_objects() -> Iterator[None]:
 
 
 def _may_pass(error: KafkaError) -> bool:
-    """True if the error may be temporary. While a cluster starts, it may have too few brokers for the topic."""
+    """Returns True if the error may be temporary. While a cluster starts, it may have too few brokers for the topic."""
     return error.retriable or isinstance(error, InvalidReplicationFactorError)

@@ -11,7 +11,7 @@ from .version import Json
 
 
 async def get_config(call: Call, name: str = "") -> Json:
-    """The settings of a subject, of a context, or of the registry."""
+    """Returns the settings of a subject, of a context, or of the registry."""
     scope = await _scope(call, name, Action.READ)
     return configuration.get_config(await call.store.current(), scope, inherited=call.flag("defaultToGlobal"))
 
@@ -32,13 +32,16 @@ async def delete_config(call: Call, name: str = "") -> object:
 
 
 async def get_mode(call: Call, name: str = "") -> Json:
-    """The mode of a subject, of a context, or of the registry."""
+    """Returns the mode of a subject, of a context, or of the registry."""
     scope = await _scope(call, name, Action.READ)
     return configuration.get_mode(await call.store.current(), scope, inherited=call.flag("defaultToGlobal"))
 
 
 async def set_mode(call: Call, name: str = "") -> object:
-    """IMPORT also needs the right on the registry, because ids are shared by all subjects of a context."""
+    """Sets the mode of a subject, of a context, or of the registry.
+
+    IMPORT also needs the right on the registry, because ids are shared by all subjects of a context.
+    """
     scope = await _scope(call, name, Action.CONFIGURE)
     mode, force = bodies.mode(await call.body()), call.flag("force")
     if mode == "IMPORT":
@@ -55,18 +58,18 @@ async def delete_mode(call: Call, name: str = "") -> object:
 
 
 async def get_root(call: Call) -> Json:
-    """Clients ask this to see whether the registry is there."""
+    """Returns an empty object. Clients ask for it to see whether the registry is there."""
     return {}
 
 
 async def get_cluster_id(call: Call) -> Json:
-    """The id of the cluster that holds the topic."""
+    """Returns the id of the cluster that holds the topic."""
     clusters = {"kafka-cluster": call.store.cluster_id, "schema-registry-cluster": "schema-registry"}
     return {"scope": {"path": [], "clusters": clusters}}
 
 
 async def get_server_version(call: Call) -> Json:
-    """Klamm's version. An installed package does not know its commit."""
+    """Returns Klamm's version. An installed package does not know its commit."""
     return {"version": __version__, "commitId": "unknown"}
 
 

@@ -138,7 +138,7 @@ class RegistrySettings:
     password_mechanism: str | None = setting(
         "authentication.sasl.mechanism",
         None,
-        _one_of(*(each for each in MECHANISMS if each != OAUTHBEARER)),
+        _one_of(*(mechanism for mechanism in MECHANISMS if mechanism != OAUTHBEARER)),
         "How clients' passwords are checked. By default, as the registry's own.",
     )
     cache_ms: int = setting(
@@ -191,7 +191,10 @@ class RegistrySettings:
 
     @classmethod
     def from_properties(cls, properties: Mapping[str, str], errors: ConfigErrors | None = None) -> RegistrySettings:
-        """:raises KafkaConfigurationError: names all that is wrong"""
+        """Parses and checks the settings.
+
+        :raises KafkaConfigurationError: names all that is wrong
+        """
         errors = errors or ConfigErrors()
         own = {key: value for key, value in properties.items() if client_argument(key) is None}
         values = _DEFINITION.resolve(own, errors)
@@ -214,13 +217,13 @@ _DEFINITION: Final = ConfigDefinition(
 
 
 def client_argument(key: str) -> str | None:
-    """The argument of the SDK's clients that a key sets, if any. The key may begin with `kafkastore.`."""
+    """Returns the argument of the SDK's clients that a key sets, if any. The key may begin with `kafkastore.`."""
     name = argument_name(key.removeprefix(_CLIENT_PREFIX))
     return name if key not in _OWN_KEYS and name in _CLIENT_ARGUMENTS else None
 
 
 def keys_in_file(path: Path) -> set[str]:
-    """The keys of a file; those of the client as its arguments.
+    """Returns the keys of a file; those of the client as its arguments.
 
     :raises KafkaConfigurationError: it cannot be read
     """
@@ -228,7 +231,10 @@ def keys_in_file(path: Path) -> set[str]:
 
 
 def _client(properties: Mapping[str, str]) -> dict[str, Any]:
-    """Without security keys, those in KLAMM_CLIENT_CONFIG count, as for all clients."""
+    """Returns the arguments of the registry's clients.
+
+    Without security keys, those in KLAMM_CLIENT_CONFIG count, as for all clients.
+    """
     keys: dict[str, str] = {}
     for key in properties:
         if (other := keys.setdefault(client_argument(key) or "", key)) != key:
@@ -246,7 +252,7 @@ def _client(properties: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _tls(values: ConfigValues) -> TlsConfig | None:
-    if any(each.scheme == "https" for each in values[key_of(RegistrySettings, "listeners")]):
+    if any(listener.scheme == "https" for listener in values[key_of(RegistrySettings, "listeners")]):
         return tls_config(values)
     if unused := [key.name for key in keys_of(TlsConfig) if values.is_given(key)]:
         raise KafkaConfigurationError(

@@ -20,12 +20,12 @@ _ELEMENT_BYTES: Final = 100
 
 
 def entry_size(name: str, value: Json | None = None) -> int:
-    """The size of a context, a mode, or a scope's settings."""
+    """Returns the size of a context, a mode, or a scope's settings."""
     return _ENTRY_BYTES + _text_size(name) + (_json_size(value) if value else 0)
 
 
 def item_size(item: Item, value: Any) -> int:
-    """The size of an item with a value from `decode_value`."""
+    """Returns the size of an item with a value from `decode_value`."""
     match item.type:
         case KeyType.SCHEMA:
             return version_size(value)
@@ -39,28 +39,28 @@ def item_size(item: Item, value: Any) -> int:
 
 
 def version_size(version: Version) -> int:
-    """The size of a version, which a soft delete does not change."""
+    """Returns the size of a version, which a soft delete does not change."""
     content = version.content
     size = entry_size(version.subject, content.metadata) + _text_size(content.text)
-    for each in content.references:
-        size += _REFERENCE_BYTES + _text_size(each.name) + _text_size(each.subject)
+    for reference in content.references:
+        size += _REFERENCE_BYTES + _text_size(reference.name) + _text_size(reference.subject)
     return size + _json_size(content.rule_set) if content.rule_set else size
 
 
 def _text_size(text: str) -> int:
-    """One character outside ASCII can make Python use four bytes for each."""
+    """Estimates the memory of a text. One character outside ASCII can make Python use four bytes for each."""
     return len(text) if text.isascii() else 4 * len(text)
 
 
 def _json_size(value: Any) -> int:
     size, pending = 0, [value]
     while pending:
-        each = pending.pop()
+        element = pending.pop()
         size += _ELEMENT_BYTES
-        if isinstance(each, str):
-            size += _text_size(each)
-        elif isinstance(each, dict):
-            pending += (*each, *each.values())
-        elif isinstance(each, list):
-            pending += each
+        if isinstance(element, str):
+            size += _text_size(element)
+        elif isinstance(element, dict):
+            pending += (*element, *element.values())
+        elif isinstance(element, list):
+            pending += element
     return size

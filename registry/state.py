@@ -36,33 +36,33 @@ class State:
         return len(self._by_id)
 
     def contexts(self) -> list[str]:
-        """Every context that has, or had, a schema."""
+        """Returns every context that has, or had, a schema."""
         return sorted({DEFAULT_CONTEXT, *self.highest_ids})
 
     def has_context(self, context: str) -> bool:
-        """Whether a context has had a schema, or has settings or a mode of its own."""
+        """Returns whether a context has had a schema, or has settings or a mode of its own."""
         scope = join(context, "")
         return not scope or context in self.highest_ids or scope in self.configs or scope in self.modes
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
-        """The versions of a subject, oldest first; with `deleted`, also the soft-deleted ones."""
-        found = self.subjects.get(subject, {})
-        return [found[number] for number in sorted(found) if deleted or not found[number].deleted]
+        """Returns the versions of a subject, oldest first; with `deleted`, also the soft-deleted ones."""
+        by_number = self.subjects.get(subject, {})
+        return [by_number[number] for number in sorted(by_number) if deleted or not by_number[number].deleted]
 
     def version(self, subject: str, number: int) -> Version | None:
-        """One version, even if it is soft-deleted."""
+        """Returns one version, even if it is soft-deleted."""
         return self.subjects.get(subject, {}).get(number)
 
     def with_id(self, context: str, schema_id: int) -> list[Version]:
-        """The versions that have this id. If another registry has given it twice, those of the later schema."""
-        found = self._at(self._by_id.get((context, schema_id)))
-        if len(found) < 2:
-            return found
-        later = max(reversed(found), key=attrgetter("timestamp_ms"))  # a soft delete changes the order in the topic
-        return [each for each in found if each.content == later.content]
+        """Returns the versions that have this id. If another registry has given it twice, those of the later schema."""
+        holders = self._at(self._by_id.get((context, schema_id)))
+        if len(holders) < 2:
+            return holders
+        later = max(reversed(holders), key=attrgetter("timestamp_ms"))  # a soft delete changes the order in the topic
+        return [version for version in holders if version.content == later.content]
 
     def is_ambiguous(self, context: str, schema_id: int) -> bool:
-        """Whether the last version with this id has another schema than the first one."""
+        """Returns whether the last version with this id has another schema than the first one."""
         places = self._by_id[context, schema_id]
         if len(places) < 2:
             return False
@@ -70,27 +70,27 @@ class State:
         return first.content != last.content
 
     def with_guid(self, guid: str) -> list[Version]:
-        """The versions that have this GUID, in all contexts."""
+        """Returns the versions that have this GUID, in all contexts."""
         return self._at(self._by_guid.get(guid))
 
     def referrers(self, version: Version) -> list[Version]:
-        """The versions that have a reference to this one."""
+        """Returns the versions that have a reference to this one."""
         return self._at(self._referrers.get((version.subject, version.version)))
 
     def config(self, scope: str) -> Json:
-        """The settings that apply: for each key the subject's value, else the context's, else the registry's."""
+        """Returns the settings that apply: for each key the subject's value, else the context's, else the registry's."""
         merged: Json = {"compatibilityLevel": self.default_level}
-        for each in _scopes(scope):
-            merged |= self.configs.get(each, {})
+        for level in _scopes(scope):
+            merged |= self.configs.get(level, {})
         return merged
 
     def mode(self, scope: str) -> str:
-        """The mode that applies. READONLY_OVERRIDE beats the modes within its scope."""
-        modes = [self.modes[each] for each in _scopes(scope) if each in self.modes]
+        """Returns the mode that applies. READONLY_OVERRIDE beats the modes within its scope."""
+        modes = [self.modes[level] for level in _scopes(scope) if level in self.modes]
         return "READONLY_OVERRIDE" if "READONLY_OVERRIDE" in modes else modes[-1] if modes else "READWRITE"
 
     def growth(self, item: Item, value: Any) -> int:
-        """How many bytes a new value would add to `stored_bytes`. The records of a delete count as 0."""
+        """Returns how many bytes a new value would add to `stored_bytes`. The records of a delete count as 0."""
         if item.type is KeyType.DELETED_IDS:
             return 0
         is_new_context = item.type is KeyType.SCHEMA and value.context not in self.highest_ids
@@ -121,7 +121,9 @@ class State:
             case KeyType.CONTEXT:
                 self._note_id(item.name, 0)
             case KeyType.DELETED_IDS:
-                self.stored_bytes += DELETED_ID_BYTES * sum((item.name, each) not in self.deleted_ids for each in value)
+                self.stored_bytes += DELETED_ID_BYTES * sum(
+                    (item.name, schema_id) not in self.deleted_ids for schema_id in value
+                )
                 self.deleted_ids |= {(item.name, schema_id): guid for schema_id, guid in value.items()}
                 self._note_id(item.name, max(value, default=0))
 
@@ -178,5 +180,8 @@ class State:
 
 
 def _scopes(scope: str) -> tuple[str, ...]:
-    """From the widest to the narrowest. The first is Confluent's name for all contexts."""
+    """Returns the scopes that apply to this one, from the widest to the narrowest.
+
+    The first is Confluent's name for all contexts.
+    """
     return ":.__GLOBAL:", "", join(split(scope)[0], ""), scope

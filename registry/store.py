@@ -93,7 +93,7 @@ class Store:
         return self.state.stored_bytes if self.is_loaded else 0
 
     def counts(self) -> dict[str, int]:
-        """The numbers of `subjects`, `versions` and `schemas`, including soft-deleted ones."""
+        """Returns the numbers of `subjects`, `versions` and `schemas`, including soft-deleted ones."""
         state = self.state if self.is_loaded else State()
         versions = sum(map(len, state.subjects.values()))
         return {"subjects": len(state.subjects), "versions": versions, "schemas": state.id_count}
@@ -109,7 +109,7 @@ class Store:
         follower = Follower(self._log, info, self._default_level, self.counters)
         await follower.load()
         self._follower, self.is_reachable = follower, True
-        self._tasks = [asyncio.create_task(each()) for each in (follower.run, self._keep_up, self._renew_lease)]
+        self._tasks = [asyncio.create_task(work()) for work in (follower.run, self._keep_up, self._renew_lease)]
         for task in self._tasks:
             task.add_done_callback(_log_failure)
 
@@ -177,7 +177,7 @@ class Store:
         attempt = 0
         while True:
             await self._sync()
-            if won := next((each for node, each in unknown.items() if follower.awaited[node]), None):
+            if won := next((attempt for node, attempt in unknown.items() if follower.awaited[node]), None):
                 self.counters["writes"] += 1
                 return won
             if unknown and self.counters["reloads"] != reloads:
@@ -202,7 +202,10 @@ class Store:
             await asyncio.sleep(self._random.uniform(0, min(_BACKOFF_S_MAX, 0.004 * attempt**2)))
 
     def _check_capacity(self, item: Item, value: bytes, owner: str) -> None:
-        """:raises RegistryError: a new record would exceed the limit of the registry, or the share of its owner"""
+        """Checks that there is room for a new value.
+
+        :raises RegistryError: a new record would exceed the limit of the registry, or the share of its owner
+        """
         if not item.name:
             return  # there is only one global mode and one set of global settings, and an operator may need them now
         growth = self.state.growth(item, decode_value(item, value, 0)[0])

@@ -21,42 +21,42 @@ logger = logging.getLogger(__name__)
 
 
 async def list_subjects(call: Call) -> list[str]:
-    """A subject counts as deleted if all its versions are."""
+    """Returns the subjects that the caller may read. A subject counts as deleted if all its versions are."""
     state, prefix = await call.store.current(), call.prefix()
-    subjects = sorted(each for each in state.subjects if has_prefix(each, prefix))
-    newest = [(state.versions(each) or state.versions(each, deleted=True))[-1] for each in subjects]
-    return call.page([each.subject for each in await call.readable(_selected(call, newest))])
+    subjects = sorted(subject for subject in state.subjects if has_prefix(subject, prefix))
+    newest = [(state.versions(subject) or state.versions(subject, deleted=True))[-1] for subject in subjects]
+    return call.page([version.subject for version in await call.readable(_selected(call, newest))])
 
 
 async def list_versions(call: Call, name: str) -> list[int]:
-    """The numbers of a subject's versions."""
+    """Returns the numbers of a subject's versions."""
     subject = await call.subject(name, Action.READ)
     versions = versions_of(call.store.state, subject, deleted=call.flag("deleted") or call.flag("deletedOnly"))
     if call.flag("deletedAsNegative"):
         versions = call.store.state.versions(subject, deleted=True)
-        return call.page([-each.version if each.deleted else each.version for each in versions])
-    return call.page([each.version for each in _selected(call, versions)])
+        return call.page([-entry.version if entry.deleted else entry.version for entry in versions])
+    return call.page([entry.version for entry in _selected(call, versions)])
 
 
 async def get_version(call: Call, name: str, number: str) -> Json:
-    """One version, with its id and schema."""
+    """Returns one version, with its id and schema."""
     return (await call.formatted(await _version(call, name, number))).to_json()
 
 
 async def get_text(call: Call, name: str, number: str) -> str:
-    """The schema alone."""
+    """Returns only the text of a version's schema."""
     return (await call.formatted(await _version(call, name, number))).content.text
 
 
 async def list_referrers(call: Call, name: str, number: str) -> list[int]:
-    """The ids of the live schemas that have a reference to a version."""
+    """Returns the ids of the live schemas that have a reference to a version."""
     version = await _version(call, name, number, deleted=True)
     referrers = call.store.state.referrers(version)
-    return call.page(sorted({each.id for each in await call.readable(_selected(call, referrers))}))
+    return call.page(sorted({referrer.id for referrer in await call.readable(_selected(call, referrers))}))
 
 
 async def get_by_metadata(call: Call, name: str) -> Json:
-    """The latest version whose metadata has each `key` with its `value`."""
+    """Returns the latest version whose metadata has each `key` with its `value`."""
     subject = await call.subject(name, Action.READ)
     keys, values = ([value for key, value in call.pairs if key == wanted] for wanted in ("key", "value"))
     if len(keys) != len(values):
@@ -100,7 +100,7 @@ async def register(call: Call, name: str) -> Json:
 
 
 async def look_up(call: Call, name: str) -> Json:
-    """The version that has the schema in the body."""
+    """Returns the version that has the schema in the body."""
     await call.subject(name, Action.READ)  # before the body is read
     body, deleted = await call.body(), call.flag("deleted")
 
@@ -111,12 +111,12 @@ async def look_up(call: Call, name: str) -> Json:
         submission = await _submission(call, subject, body)
         return await call.ask(lambda state, answers: registration.look_up(state, answers, submission, deleted=deleted))
 
-    found = await call.search(name, find)
-    return {"subject": found.subject} | (await call.formatted(found)).to_brief_json()
+    version = await call.search(name, find)
+    return {"subject": version.subject} | (await call.formatted(version)).to_brief_json()
 
 
 async def check_compatibility(call: Call, name: str, number: str | None = None) -> Json:
-    """Whether the schema in the body fits one version, or all that the level names."""
+    """Checks whether the schema in the body fits one version, or all that the level names."""
     only = None if number is None else version_number(number)
     try:
         submission = await _to_compare(call, await call.subject(name, Action.READ))
@@ -169,5 +169,5 @@ async def _to_compare(call: Call, subject: str) -> Submission:
 
 def _selected(call: Call, versions: list[Version]) -> list[Version]:
     if call.flag("deletedOnly"):
-        return [each for each in versions if each.deleted]
-    return versions if call.flag("deleted") else [each for each in versions if not each.deleted]
+        return [version for version in versions if version.deleted]
+    return versions if call.flag("deleted") else [version for version in versions if not version.deleted]

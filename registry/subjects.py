@@ -27,7 +27,7 @@ def split(subject: str) -> tuple[str, str]:
 
 
 def join(context: str, name: str) -> str:
-    """The reverse of `split`."""
+    """Joins a context and a name. It is the reverse of `split`."""
     return name if context == DEFAULT_CONTEXT else f":{context}:{name}"
 
 
@@ -48,12 +48,15 @@ def context_named(name: str) -> str:
 
 
 def is_within(subject: str, scope: str) -> bool:
-    """Whether settings for `scope` concern the subject. A scope is a subject, a context, or "" for the registry."""
+    """Returns whether settings for `scope` concern the subject.
+
+    A scope is a subject, a context, or "" for the registry.
+    """
     return scope in ("", subject, join(split(subject)[0], ""))
 
 
 def has_prefix(subject: str, prefix: str) -> bool:
-    """Whether `subjectPrefix` selects the subject. A prefix without a context means the default one."""
+    """Returns whether `subjectPrefix` selects the subject. A prefix without a context means the default one."""
     context, name = split(subject)
     if prefix.startswith(ANY_CONTEXT):
         return name.startswith(prefix.removeprefix(ANY_CONTEXT))
@@ -62,7 +65,10 @@ def has_prefix(subject: str, prefix: str) -> bool:
 
 
 def check_name(subject: str, *, may_be_context: bool = False) -> None:
-    """:raises RegistryError: nothing may be stored under this name"""
+    """Checks the name of a subject.
+
+    :raises RegistryError: nothing may be stored under this name
+    """
     name = split(subject)[1]
     if len(subject) > NAME_LENGTH_MAX:
         problem = f"has more than {NAME_LENGTH_MAX} characters"

@@ -23,7 +23,10 @@ class Content(NamedTuple):
     rule_set: Json | None = None
 
     def guid(self) -> str:
-        """The same in every registry. MD5 can be made to collide, so equal GUIDs never count as equal content."""
+        """Returns the GUID, which is the same in every registry.
+
+        MD5 can be made to collide, so equal GUIDs never count as equal content.
+        """
         digest = hashlib.md5(self.text.encode(errors="replace"), usedforsecurity=False)
         for name, subject, version in self.references:
             digest.update((name + subject).encode(errors="replace") + version.to_bytes(4, signed=True))
@@ -34,7 +37,7 @@ class Content(NamedTuple):
         return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
     def to_json(self) -> Json:
-        """The keys that responses and stored records have in common."""
+        """Returns the keys that responses and stored records have in common."""
         fields: Json = {"schemaType": self.type}
         if self.references:
             fields["references"] = [reference._asdict() for reference in self.references]
@@ -68,16 +71,16 @@ class Version(NamedTuple):
         return dict((self.content.metadata or {}).get("properties") or {})
 
     def referenced(self) -> list[tuple[str, int]]:
-        """The stored subject and the version of each reference."""
-        return [(qualify(each.subject, self.context), each.version) for each in self.content.references]
+        """Returns the stored subject and the version of each reference."""
+        return [(qualify(reference.subject, self.context), reference.version) for reference in self.content.references]
 
     def to_json(self) -> Json:
-        """As it is stored, and as a response has it."""
+        """Returns the version as it is stored, and as a response has it."""
         head = {"subject": self.subject, "version": self.version, "id": self.id, "guid": self.guid}
         return head | self.content.to_json() | {"ts": self.timestamp_ms, "deleted": self.deleted}
 
     def to_brief_json(self) -> Json:
-        """As the response to a registration has it."""
+        """Returns the version as the response to a registration has it."""
         return {"id": self.id, "version": self.version, "guid": self.guid} | self.content.to_json()
 
 
@@ -100,12 +103,12 @@ def merge_metadata(*layers: Json | None) -> Json | None:
 
 
 def rule_texts(rule_set: Json | None) -> list[str]:
-    """All that a rule set says, however it is spelled.
+    """Returns all that a rule set says, however it is spelled.
 
     :raises TypeError, AttributeError: it has the wrong shape
     """
     rule_set, texts = rule_set or {}, []
-    for given in (each for name in _RULE_LISTS for each in rule_set.get(name) or ()):
+    for given in (listed for name in _RULE_LISTS for listed in rule_set.get(name) or ()):
         rule = _RULE_DEFAULTS | {key: value for key, value in given.items() if value}
         texts += [*map(rule.get, ("name", "doc", "kind", "mode", "type")), *sorted(rule["tags"])]
         texts += [text for pair in sorted(rule["params"].items()) for text in pair]

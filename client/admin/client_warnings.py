@@ -62,7 +62,7 @@ def joined(responses: Mapping[int, pb.ListClientWarningsResponse | KafkaError]) 
 
 
 def _info(by_broker: Mapping[int, pb.ClientWarningDescription]) -> ClientWarningInfo:
-    last = max(by_broker.values(), key=lambda each: each.last_time_ms)
+    last = max(by_broker.values(), key=lambda warning: warning.last_time_ms)
     return ClientWarningInfo(
         kind=last.kind,
         client=last.client_id,
@@ -72,8 +72,8 @@ def _info(by_broker: Mapping[int, pb.ClientWarningDescription]) -> ClientWarning
         topic=last.topic or None,
         group=last.group_id or None,
         host=last.host,
-        count=sum(each.count for each in by_broker.values()),
-        first_time_ms=min(each.first_time_ms for each in by_broker.values()),
+        count=sum(warning.count for warning in by_broker.values()),
+        first_time_ms=min(warning.first_time_ms for warning in by_broker.values()),
         last_time_ms=last.last_time_ms,
         brokers=tuple(by_broker),
     )

@@ -93,7 +93,10 @@ class AsyncAdmin(
     """
 
     def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
-        """:raises KafkaConfigurationError: names the argument that is not valid"""
+        """Creates an admin client, which connects on first use.
+
+        :raises KafkaConfigurationError: names the argument that is not valid
+        """
         self._config = admin_config(arguments)
         self._cluster: ClusterClient | None = None
         self._closed = False
@@ -219,7 +222,7 @@ class AsyncAdmin(
         :raises KafkaError: the topic or broker does not exist
         """
         wanted = list(config_resources)
-        found: dict[ConfigResource, Any] = {}
+        configs: dict[ConfigResource, Any] = {}
         # Each broker describes only itself. Any of them describes everything else.
         for broker_id in dict.fromkeys(map(_broker_of, wanted)):
             resources = [resource for resource in wanted if _broker_of(resource) == broker_id]
@@ -235,7 +238,7 @@ class AsyncAdmin(
             )
             response = await self._call("DescribeConfigs", request, None, broker_id)
             _raise_first((result.resource_name, result) for result in response.resources)
-            found.update(zip(resources, response.resources, strict=True))
+            configs.update(zip(resources, response.resources, strict=True))
         return {
             resource: [
                 ConfigEntry(
@@ -247,7 +250,7 @@ class AsyncAdmin(
                     entry.type,
                     entry.is_sensitive,
                 )
-                for entry in found[resource].configs
+                for entry in configs[resource].configs
             ]
             for resource in wanted
         }
@@ -257,7 +260,8 @@ class AsyncAdmin(
         request = pb.ListConfigResourcesRequest(resource_types=list(map(int, resource_types)))  # type: ignore[arg-type]
         response = await self._call("ListConfigResources", request, None)
         return [
-            ConfigResource(ConfigResourceType(each.resource_type), each.resource_name) for each in response.resources
+            ConfigResource(ConfigResourceType(resource.resource_type), resource.resource_name)
+            for resource in response.resources
         ]
 
     async def alter_configs(
@@ -324,14 +328,14 @@ class AsyncAdmin(
         """
         topic, number = partition
         (info,) = await self.describe_topics([topic])
-        leaders = {each.partition: each.leader for each in info.partitions}
+        leaders = {described.partition: described.leader for described in info.partitions}
         if number not in leaders:
             raise UnknownTopicOrPartitionError(f"topic {topic} has no partition {number}")
         if leaders[number] is None:
             raise LeaderNotAvailableError(f"{topic}-{number} has no leader; `klamm status` says why")
         request = pb.GiveUpDamagedRequest(topic=topic, partition=number, force=force)
         response = await self._call("GiveUpDamaged", request, timeout_ms, leaders[number])
-        return [(each.first_offset, each.end_offset) for each in response.ranges]
+        return [(lost.first_offset, lost.end_offset) for lost in response.ranges]
 
     async def alter_partition_reassignments(
         self, reassignments: Mapping[Partition, Sequence[int] | None], timeout_ms: int | None = None
@@ -365,13 +369,13 @@ class AsyncAdmin(
             return {}
         request = pb.ListPartitionReassignmentsRequest(partitions=_references(partitions or ()))
         response = await self._call("ListPartitionReassignments", request, None)
-        found = {}
+        reassignments = {}
         for entry in response.reassignments:
             topic_partition = TopicPartition(entry.topic, entry.partition)
-            found[topic_partition] = Reassignment(
+            reassignments[topic_partition] = Reassignment(
                 topic_partition, tuple(entry.replicas), tuple(entry.adding_replicas), tuple(entry.removing_replicas)
             )
-        return found
+        return reassignments
 
     async def describe_log_dirs(self) -> dict[int, list[LogDirInfo]]:
         """Returns the log directories of each running broker, with the sizes of their logs (KIP-113), by broker id."""
@@ -509,7 +513,7 @@ class AsyncAdmin(
 
 
 def _broker_of(resource: ConfigResource) -> int | None:
-    """The broker that a resource stands for; None for others, and for the defaults of all brokers."""
+    """Returns the broker that a resource stands for; None for others, and for the defaults of all brokers."""
     is_of_broker = resource.resource_type in (ConfigResourceType.BROKER, ConfigResourceType.BROKER_LOGGER)
     return int(resource.name) if is_of_broker and resource.name.isdecimal() else None
 
@@ -566,7 +570,10 @@ class Admin:
     """
 
     def __init__(self, **arguments: Unpack[CommonArguments]) -> None:
-        """:raises KafkaConfigurationError: names the argument that is not valid"""
+        """Creates an admin client, which connects on first use.
+
+        :raises KafkaConfigurationError: names the argument that is not valid
+        """
         self._admin = AsyncAdmin(**arguments)
         self._thread = loop_thread()
 
@@ -698,12 +705,12 @@ def _log_dirs_of(response: pb.DescribeLogDirsResponse) -> list[LogDirInfo]:
 
     return [
         LogDirInfo(
-            each.path,
-            each.total_bytes if each.total_bytes >= 0 else None,
-            each.usable_bytes if each.usable_bytes >= 0 else None,
+            log_dir.path,
+            log_dir.total_bytes if log_dir.total_bytes >= 0 else None,
+            log_dir.usable_bytes if log_dir.usable_bytes >= 0 else None,
             sizes(response.logs, index),
             sizes(response.future_logs, index),
-            each.failure or None,
+            log_dir.failure or None,
         )
-        for index, each in enumerate(response.log_dirs)
+        for index, log_dir in enumerate(response.log_dirs)
     ]

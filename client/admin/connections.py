@@ -56,17 +56,34 @@ class AsyncConnectionAdmin:
 
 def joined(responses: Mapping[int, pb.ListConnectionsResponse | KafkaError]) -> ConnectionList:
     """Merges the brokers' responses into one list."""
-    answered = {broker_id: each for broker_id, each in responses.items() if not isinstance(each, KafkaError)}
-    found = [_info(broker_id, each) for broker_id, response in answered.items() for each in response.connections]
+    answered = {
+        broker_id: response for broker_id, response in responses.items() if not isinstance(response, KafkaError)
+    }
+    connections = [
+        _info(broker_id, connection) for broker_id, response in answered.items() for connection in response.connections
+    ]
     return ConnectionList(
-        tuple(sorted(found, key=lambda each: (each.client_id, each.host, each.broker_id, each.port))),
+        tuple(
+            sorted(
+                connections,
+                key=lambda connection: (connection.client_id, connection.host, connection.broker_id, connection.port),
+            )
+        ),
         sum(response.left_out for response in answered.values()),
         {broker_id: str(error) for broker_id, error in responses.items() if isinstance(error, KafkaError)},
     )
 
 
-def _info(broker_id: int, each: pb.ConnectionDescription) -> ConnectionInfo:
-    idle_ms = each.idle_ms if each.HasField("idle_ms") else None
+def _info(broker_id: int, connection: pb.ConnectionDescription) -> ConnectionInfo:
+    idle_ms = connection.idle_ms if connection.HasField("idle_ms") else None
     return ConnectionInfo(
-        broker_id, each.host, each.port, each.listener, each.client_id, each.software, each.user, each.age_ms, idle_ms
+        broker_id,
+        connection.host,
+        connection.port,
+        connection.listener,
+        connection.client_id,
+        connection.software,
+        connection.user,
+        connection.age_ms,
+        idle_ms,
     )

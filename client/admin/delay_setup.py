@@ -40,14 +40,16 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
 
         A record that is being moved just then can count twice, but none is left out.
         """
-        found = [each for each in await self.describe_topics() if each.delays_for and each.main_topic in topics]
-        names = [TopicPartition(topic.name, each.partition) for topic in found for each in topic.partitions]
+        delay_topics = [
+            topic for topic in await self.describe_topics() if topic.delays_for and topic.main_topic in topics
+        ]
+        names = [TopicPartition(topic.name, info.partition) for topic in delay_topics for info in topic.partitions]
         count = 0
         for sign, which in ((-1, EARLIEST), (1, LATEST)):  # in this order, because a move appends before it deletes
             offsets = await self.list_offsets(dict.fromkeys(names, which), within_ms=COUNT_MS_MAX)
             if len(offsets) < len(names):
                 return None
-            count += sign * sum(each.offset for each in offsets.values() if each)
+            count += sign * sum(position.offset for position in offsets.values() if position)
         return count
 
     async def ensure_delays(self, topic: str) -> None:
@@ -60,12 +62,12 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
         """
         (target,) = await self.describe_topics([topic])
         for name in (topic + LADDER_SUFFIX, topic + INBOX_SUFFIX):  # producers need only the inbox, so it comes last
-            found = await find_topic(self, name) or await create_topic(self, await _new_topic(self, name, target))
-            if found is not None and found.delays_for != target.topic_id:
+            existing = await find_topic(self, name) or await create_topic(self, await _new_topic(self, name, target))
+            if existing is not None and existing.delays_for != target.topic_id:
                 ordinary = "is an ordinary topic: delete it, or set the queue up without delays"
                 left = f"belongs to a topic that was deleted: delete it too, or give it {BINDING}={target.topic_id}"
                 raise InvalidTopicError(
-                    f"{topic!r} needs {name!r} for delays, which {left if found.delays_for else ordinary}"
+                    f"{topic!r} needs {name!r} for delays, which {left if existing.delays_for else ordinary}"
                 )
 
 
@@ -73,7 +75,7 @@ async def _new_topic(admin: AsyncDelayAdmin, name: str, target: TopicInfo) -> Ne
     resource, is_ladder = ConfigResource(ConfigResourceType.TOPIC, target.name), name.endswith(LADDER_SUFFIX)
     entries, shared = (await admin.describe_configs([resource]))[resource], ("min.insync.replicas", *SIZE_LIMITS)
     settings = {
-        each.name: each.value for each in entries if each.source == "TOPIC" and each.name in shared and each.value
+        entry.name: entry.value for entry in entries if entry.source == "TOPIC" and entry.name in shared and entry.value
     }
     if is_ladder:  # it must keep what it has, even if the limits are lowered
         settings |= dict.fromkeys(SIZE_LIMITS, str(RECORD_BATCH_BYTES_MAX))
@@ -82,14 +84,17 @@ async def _new_topic(admin: AsyncDelayAdmin, name: str, target: TopicInfo) -> Ne
 
 
 async def find_topic(admin: AsyncDelayAdmin, name: str) -> TopicInfo | None:
-    """Returns None if there is no such topic."""
+    """Returns the topic, or None if it does not exist."""
     with suppress(UnknownTopicOrPartitionError):
         return (await admin.describe_topics([name]))[0]
     return None
 
 
 async def create_topic(admin: AsyncDelayAdmin, topic: NewTopic) -> TopicInfo | None:
-    """Returns the topic only if somebody else was quicker. Either way, the broker that answers then knows it."""
+    """Creates a topic. Returns its description only if somebody else has created it first.
+
+    Either way, the broker that answers then knows the topic.
+    """
     with suppress(TopicAlreadyExistsError):
         await admin.create_topics([topic])
         return None

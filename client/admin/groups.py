@@ -79,9 +79,9 @@ class AsyncGroupAdmin:
             _unserved if complete else lambda _: None,
         )
         # While a group moves to another coordinator, both brokers may list it.
-        found = {group.group_id: group for response in responses.values() for group in response.groups}
+        groups = {group.group_id: group for response in responses.values() for group in response.groups}
         return sorted(
-            GroupListing(group.group_id, group.protocol_type, group.state, group.type) for group in found.values()
+            GroupListing(group.group_id, group.protocol_type, group.state, group.type) for group in groups.values()
         )
 
     async def describe_consumer_groups(self, group_ids: Iterable[str]) -> dict[str, GroupDescription]:
@@ -208,8 +208,9 @@ class AsyncGroupAdmin:
         *,
         gone: ErrorCode,
     ) -> None:
-        """Like `_with_coordinator`, but an attempt may have succeeded without a response. The next one then fails with
-        `gone`.
+        """Sends a removal to the group's coordinator, allowing for an attempt that succeeds without a response.
+
+        The next one then fails with `gone`.
         """
         maybe_done = False
 
@@ -249,18 +250,18 @@ class AsyncGroupAdmin:
         """
         cluster = self._client()
         wanted = {TopicPartition(*partition): timestamp for partition, timestamp in partitions.items()}
-        found: dict[TopicPartition, OffsetAndTimestamp | None] = {}
+        offsets: dict[TopicPartition, OffsetAndTimestamp | None] = {}
         if wanted:
             await cluster.refresh({partition.topic for partition in wanted})
             timeout_ms = self._config.request_timeout_ms if within_ms is None else within_ms
             try:
                 await look_up_offsets(
-                    cluster, wanted, isolation_level=0, timeout_ms=timeout_ms, on_found=found.__setitem__
+                    cluster, wanted, isolation_level=0, timeout_ms=timeout_ms, on_found=offsets.__setitem__
                 )
             except KafkaTimeoutError:
                 if within_ms is None:
                     raise
-        return found
+        return offsets
 
     async def _with_coordinator(
         self, group_id: str, what: str, attempt: Callable[[CoordinatorClient], Awaitable[Result]]

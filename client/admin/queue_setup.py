@@ -51,20 +51,20 @@ class AsyncQueueAdmin(AsyncDelayAdmin):
         """
         resource = ConfigResource(ConfigResourceType.GROUP, group_id)
         try:
-            settings = {each.name: each.value for each in (await self.describe_configs([resource]))[resource]}
+            settings = {entry.name: entry.value for entry in (await self.describe_configs([resource]))[resource]}
             if not (name := settings.get(DEAD_LETTER_TOPIC)) or not (topic := await find_topic(self, name)):
                 return 0
             sent = await self.list_consumer_group_offsets(PROGRESS_PREFIX + group_id)
         except (GroupAuthorizationFailedError, TopicAuthorizationFailedError):
             return None
-        names = [TopicPartition(name, each.partition) for each in topic.partitions]
+        names = [TopicPartition(name, info.partition) for info in topic.partitions]
         firsts = await self.list_offsets(dict.fromkeys(names, EARLIEST), within_ms=COUNT_MS_MAX)
         ends = await self.list_offsets(dict.fromkeys(names, LATEST), within_ms=COUNT_MS_MAX)
         count = 0
-        for each in names:
-            if not (first := firsts.get(each)) or not (end := ends.get(each)):
+        for partition in names:
+            if not (first := firsts.get(partition)) or not (end := ends.get(partition)):
                 return None
-            count += max(0, end.offset - max(first.offset, sent[each].offset if each in sent else 0))
+            count += max(0, end.offset - max(first.offset, sent[partition].offset if partition in sent else 0))
         return count
 
     async def ensure_queue(
@@ -140,7 +140,7 @@ async def _ensure(
             logger.warning("queue_settings_not_checked queue=%r: the user may not see the group's settings", name)
         return
     topics = topics or sorted(begun) or [name]
-    own = {each.name: each.value or "" for each in entries if each.source == "GROUP"}
+    own = {entry.name: entry.value or "" for entry in entries if entry.source == "GROUP"}
     wanted = {**DEFAULTS, DEAD_LETTER_TOPIC: dead_letter_topic_of(name), **own, **given}
     # Not what the group has already: brokers would then write another user's dead letters with the caller's rights.
     changes = {key: value for key, value in wanted.items() if own.get(key) != value}
@@ -177,7 +177,7 @@ async def _ensure(
 
 
 async def _topics_of(admin: AsyncQueueAdmin, name: str) -> set[str]:
-    """The topics in which a share group has start offsets.
+    """Returns the topics in which a share group has start offsets.
 
     :raises GroupIdNotFoundError: it is of another type
     """
@@ -185,7 +185,11 @@ async def _topics_of(admin: AsyncQueueAdmin, name: str) -> set[str]:
         group = (await admin.describe_consumer_groups([name]))[name]
     except GroupIdNotFoundError:
         return set()
-    return set() if group.state == "Dead" else {each.topic for each in await admin.list_share_group_offsets(name)}
+    return (
+        set()
+        if group.state == "Dead"
+        else {partition.topic for partition in await admin.list_share_group_offsets(name)}
+    )
 
 
 async def _ensure_dead_letters(admin: AsyncQueueAdmin, name: str, sources: list[str], *, enable: bool) -> bool:
@@ -196,8 +200,12 @@ async def _ensure_dead_letters(admin: AsyncQueueAdmin, name: str, sources: list[
             with suppress(TopicAuthorizationFailedError):  # if it needs the setting, the brokers will say so
                 await admin.alter_configs([topic])
         return False
-    replicas = max(len(each.partitions[0].replicas) for each in await admin.describe_topics(sources))
-    found = await admin.describe_configs(ConfigResource(ConfigResourceType.TOPIC, each) for each in sources)
-    size = max(int(each.value) for entries in found.values() for each in entries if each.name == _BATCH_BYTES)
+    replicas = max(len(source.partitions[0].replicas) for source in await admin.describe_topics(sources))
+    source_configs = await admin.describe_configs(
+        ConfigResource(ConfigResourceType.TOPIC, source) for source in sources
+    )
+    size = max(
+        int(entry.value) for entries in source_configs.values() for entry in entries if entry.name == _BATCH_BYTES
+    )
     configs = {**_DEAD_LETTERS, _BATCH_BYTES: str(min(size + _HEADERS_BYTES, RECORD_BATCH_BYTES_MAX))}
     return not await create_topic(admin, NewTopic(name, 1, replicas, topic_configs=configs))

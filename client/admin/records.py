@@ -52,14 +52,14 @@ class AsyncRecordAdmin:
         :param within_ms: after this time, return what is known, without the other partitions
         :raises KafkaTimeoutError: a partition has no leader, or does not exist; never with `within_ms`
         """
-        cluster, wanted = self._client(), {TopicPartition(*each): _EARLIEST_LOCAL for each in partitions}
-        found: dict[TopicPartition, PartitionTiers] = {}
+        cluster, wanted = self._client(), {TopicPartition(*partition): _EARLIEST_LOCAL for partition in partitions}
+        by_partition: dict[TopicPartition, PartitionTiers] = {}
 
         def take(partition: TopicPartition, response: PartitionListOffsetsResponse) -> None:
             if response.HasField("tiers"):
-                it = response.tiers
-                found[partition] = PartitionTiers(
-                    it.start_offset, response.offset, it.uploaded_end_offset, it.bucket_bytes
+                tiers = response.tiers
+                by_partition[partition] = PartitionTiers(
+                    tiers.start_offset, response.offset, tiers.uploaded_end_offset, tiers.bucket_bytes
                 )
 
         if wanted:
@@ -69,7 +69,7 @@ class AsyncRecordAdmin:
             except KafkaTimeoutError:
                 if within_ms is None:
                     raise
-        return found
+        return by_partition
 
     async def delete_records(
         self, records_to_delete: Mapping[Partition, int], timeout_ms: int | None = None
@@ -131,7 +131,7 @@ class AsyncRecordAdmin:
         else:
             await self.append_copy(partition, topic_id, -1)  # a stream that is refused may not learn the reason
             pieces = (batches[at : at + _PIECE_BYTES] for at in range(0, len(batches), _PIECE_BYTES))
-            method, sent = "AppendLargeCopy", [request, *(AppendCopyRequest(piece=each) for each in pieces)]
+            method, sent = "AppendLargeCopy", [request, *(AppendCopyRequest(piece=piece) for piece in pieces)]
             request.missing_bytes = len(batches)
 
         async def append(leader_id: int) -> int:
@@ -150,11 +150,13 @@ async def _ask_leaders(
         if (leader := cluster.cache.leader_of(name)) is not None:
             request = requests.setdefault(leader.broker_id, DeleteRecordsRequest(timeout_ms=wait_ms))
             request.partitions.add(topic=name.topic, partition=name.partition, before_offset=offset)
-    calls = (cluster.call_broker(at, "DeleteRecords", each, wait_ms + _CALL_MARGIN_MS) for at, each in requests.items())
+    calls = (
+        cluster.call_broker(at, "DeleteRecords", request, wait_ms + _CALL_MARGIN_MS) for at, request in requests.items()
+    )
     reasons: dict[TopicPartition, str] = {}
     for request, outcome in zip(requests.values(), await asyncio.gather(*calls, return_exceptions=True), strict=True):
         if isinstance(outcome, KafkaError) and outcome.retriable:
-            reasons |= {TopicPartition(each.topic, each.partition): str(outcome) for each in request.partitions}
+            reasons |= {TopicPartition(entry.topic, entry.partition): str(outcome) for entry in request.partitions}
         elif isinstance(outcome, BaseException):
             raise outcome
         else:

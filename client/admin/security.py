@@ -118,10 +118,10 @@ class AsyncSecurityAdmin:
         self, acl_filters: Iterable[AccessControlFilter], timeout_ms: int | None = None
     ) -> list[AccessControlEntry]:
         """Removes all ACLs that any of the filters matches, and returns them."""
-        command = cmd.DeleteAclsCommand(filters=[each.to_message() for each in acl_filters])
+        command = cmd.DeleteAclsCommand(filters=[acl_filter.to_message() for acl_filter in acl_filters])
         response = await self._call("DeleteAcls", pb.DeleteAclsRequest(command=command), timeout_ms)
         _raise_first(response.result.filters)
-        removed = (entry for each in response.result.filters for entry in each.entries)
+        removed = (entry for filter_result in response.result.filters for entry in filter_result.entries)
         return list(dict.fromkeys(map(AccessControlEntry.from_message, removed)))
 
     # --- users -----------------------------------------------------------------------------------------------
@@ -131,8 +131,10 @@ class AsyncSecurityAdmin:
         response = await self._call("DescribeUserScramCredentials", pb.DescribeUserScramCredentialsRequest(), None)
         names = {number: name for name, number in SCRAM_MECHANISMS.items()}
         return sorted(
-            UserScramCredential(each.user, names.get(each.mechanism, str(each.mechanism)), each.iterations)
-            for each in response.credentials
+            UserScramCredential(
+                credential.user, names.get(credential.mechanism, str(credential.mechanism)), credential.iterations
+            )
+            for credential in response.credentials
         )
 
     async def set_password(
@@ -163,16 +165,20 @@ class AsyncSecurityAdmin:
             message = f"iterations must be between {SCRAM_ITERATIONS} and {_ITERATIONS_MAX}"
             raise error_for(ErrorCode.UNACCEPTABLE_CREDENTIAL, message)
         mechanisms = await self._mechanisms_of(user) if mechanism is None else [mechanism]
-        for each in mechanisms:  # one after the other: a request may name each user once
-            await self._set_password(user, password, each, iterations, timeout_ms)
+        for mechanism_name in mechanisms:  # one after the other: a request may name each user once
+            await self._set_password(user, password, mechanism_name, iterations, timeout_ms)
 
     async def _mechanisms_of(self, user: str) -> list[str]:
         """Returns the user's mechanisms, or the default for a new user. This client's own mechanism comes last: if the
         client is that user, it must stay able to log in until the others are changed.
         """
         own = self._login_mechanism if self._login_mechanism in SCRAM_MECHANISMS else _DEFAULT  # as PLAIN does
-        found = [each.mechanism for each in await self.describe_user_scram_credentials() if each.user == user]
-        return sorted(found, key=lambda mechanism: mechanism == own) or [_DEFAULT]
+        mechanisms = [
+            credential.mechanism
+            for credential in await self.describe_user_scram_credentials()
+            if credential.user == user
+        ]
+        return sorted(mechanisms, key=lambda mechanism: mechanism == own) or [_DEFAULT]
 
     async def _set_password(
         self, user: str, password: str, mechanism: str, iterations: int, timeout_ms: int | None
@@ -188,8 +194,8 @@ class AsyncSecurityAdmin:
 
         :raises KafkaError: the user has no such credential
         """
-        for each in await self._mechanisms_of(user) if mechanism is None else [mechanism]:
-            request = pb.AlterUserScramCredentialsRequest(deletions=[_credential(user, each, 0)])
+        for mechanism_name in await self._mechanisms_of(user) if mechanism is None else [mechanism]:
+            request = pb.AlterUserScramCredentialsRequest(deletions=[_credential(user, mechanism_name, 0)])
             await self._alter(request, timeout_ms)
 
     async def export_scram_credentials(self, users: Iterable[str]) -> list[StoredCredential]:
@@ -199,16 +205,21 @@ class AsyncSecurityAdmin:
             another machine and does not use TLS
         """
         names = {number: name for name, number in SCRAM_MECHANISMS.items()}
-        found = []
+        credentials = []
         for some in _batches(users):
             response = await self._call("ExportScramCredentials", pb.ExportScramCredentialsRequest(users=some), None)
-            found += [
+            credentials += [
                 StoredCredential(
-                    each.user, names[each.mechanism], each.iterations, each.salt, each.stored_key, each.server_key
+                    stored.user,
+                    names[stored.mechanism],
+                    stored.iterations,
+                    stored.salt,
+                    stored.stored_key,
+                    stored.server_key,
                 )
-                for each in response.credentials
+                for stored in response.credentials
             ]
-        return found
+        return credentials
 
     async def import_scram_credentials(
         self, credentials: Iterable[StoredCredential], timeout_ms: int | None = None
@@ -218,16 +229,16 @@ class AsyncSecurityAdmin:
         :raises KafkaError: for the first one that is not valid; the others may have been changed
         """
         by_mechanism: dict[str, list[ScramCredential]] = {}  # a request may name each user once
-        for each in credentials:
+        for credential in credentials:
             message = ScramCredential(
-                user=each.user,
-                mechanism=_credential(each.user, each.mechanism, 0).mechanism,
-                iterations=each.iterations,
-                salt=each.salt,
-                stored_key=each.stored_key,
-                server_key=each.server_key,
+                user=credential.user,
+                mechanism=_credential(credential.user, credential.mechanism, 0).mechanism,
+                iterations=credential.iterations,
+                salt=credential.salt,
+                stored_key=credential.stored_key,
+                server_key=credential.server_key,
             )
-            by_mechanism.setdefault(each.mechanism, []).append(message)
+            by_mechanism.setdefault(credential.mechanism, []).append(message)
         for messages in by_mechanism.values():
             for some in _batches(messages):
                 command = cmd.AlterScramCredentialsCommand(upsertions=some)
@@ -240,11 +251,11 @@ class AsyncSecurityAdmin:
     async def describe_client_quotas(self) -> list[ClientQuota]:
         """Returns all quotas for users, client ids and addresses."""
         response = await self._call("DescribeClientQuotas", pb.DescribeClientQuotasRequest(), None)
-        found: dict[tuple[tuple[str, str | None], ...], dict[str, float | None]] = {}
+        limits_by_entity: dict[tuple[tuple[str, str | None], ...], dict[str, float | None]] = {}
         for quota in response.quotas:
             entity = tuple((part.type, part.name if part.HasField("name") else None) for part in quota.entity)
-            found.setdefault(entity, {})[quota.key] = quota.value
-        return [ClientQuota(dict(entity), limits) for entity, limits in found.items()]
+            limits_by_entity.setdefault(entity, {})[quota.key] = quota.value
+        return [ClientQuota(dict(entity), limits) for entity, limits in limits_by_entity.items()]
 
     async def alter_client_quotas(self, quotas: Iterable[ClientQuota], timeout_ms: int | None = None) -> None:
         """Sets and removes limits, and leaves all others as they are.

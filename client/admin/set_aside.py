@@ -48,7 +48,7 @@ class AsyncSetAsideAdmin:
             "records that were set aside",
             self._config.request_timeout_ms,
         )
-        found = (
+        entries = (
             SetAsideInfo(
                 id=entry.reference.id,
                 broker_id=broker_id,
@@ -64,7 +64,7 @@ class AsyncSetAsideAdmin:
             for broker_id, response in responses.items()
             for entry in response.entries
         )
-        return sorted(found, key=lambda entry: (entry.time_ms, entry.broker_id, entry.id))
+        return sorted(entries, key=lambda entry: (entry.time_ms, entry.broker_id, entry.id))
 
     async def read_set_aside(self, entry: SetAsideInfo, segment: int = 0, position: int = 0) -> SetAsideChunk:
         """Returns up to 1 MiB of the first segment file whose base offset is at least `segment`, from byte `position`.
@@ -77,7 +77,7 @@ class AsyncSetAsideAdmin:
         return SetAsideChunk(response.segment, response.data, following)
 
     async def drop_set_aside(self, entry: SetAsideInfo) -> None:
-        """Permanently deletes records that were set aside.
+        """Deletes set-aside records permanently.
 
         :raises ResourceNotFoundError: they were dropped before
         """

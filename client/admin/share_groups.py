@@ -57,8 +57,8 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
         """
 
         async def fetch(client: CoordinatorClient) -> dict[TopicPartition, ShareOffsets]:
-            found = await _describe(client, partitions, with_ranges=False)
-            return {partition: _offsets(entry) for partition, entry in found.items()}
+            described = await _describe(client, partitions, with_ranges=False)
+            return {partition: _offsets(entry) for partition, entry in described.items()}
 
         return await self._with_coordinator(group_id, "offsets", fetch)
 
@@ -73,8 +73,8 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
         """
 
         async def fetch(client: CoordinatorClient) -> dict[TopicPartition, ShareSnapshot]:
-            found = await _describe(client, partitions, with_ranges=True)
-            return {partition: _snapshot(entry) for partition, entry in found.items()}
+            described = await _describe(client, partitions, with_ranges=True)
+            return {partition: _snapshot(entry) for partition, entry in described.items()}
 
         return await self._with_coordinator(group_id, "snapshots", fetch)
 
@@ -94,7 +94,10 @@ class AsyncShareGroupAdmin(AsyncGroupAdmin):
         await self._alter_share_offsets(group_id, {name: _snapshot_message(state) for name, state in offsets.items()})
 
     async def _alter_share_offsets(self, group_id: str, states: Mapping[Partition, pb.ShareSnapshot | None]) -> None:
-        """With None, the group begins to read the partition's topic, unless it does already."""
+        """Sets the state of a share group in these partitions.
+
+        With None, the group begins to read the partition's topic, unless it does already.
+        """
         request = pb.AlterShareGroupOffsetsRequest(group_id=group_id)
         for (topic, partition), snapshot in states.items():
             request.partitions.add(topic=topic, partition=partition, snapshot=snapshot)
@@ -168,8 +171,8 @@ def _snapshot(entry: pb.SharePartitionOffsets) -> ShareSnapshot:
     return ShareSnapshot(
         entry.snapshot.start_offset,
         tuple(
-            ShareRange(each.first_offset, each.last_offset, ShareRecordState(each.state), each.delivery_count)
-            for each in entry.snapshot.ranges
+            ShareRange(span.first_offset, span.last_offset, ShareRecordState(span.state), span.delivery_count)
+            for span in entry.snapshot.ranges
         ),
     )
 

@@ -20,9 +20,13 @@ class AsyncTrafficAdmin:
         describe. A broker that does not respond is left out.
         """
         responses = await ask_each_broker_once(self._client(), "DescribeTraffic", pb.DescribeTrafficRequest())
-        return {broker_id: _traffic(each) for broker_id, each in responses.items() if not isinstance(each, KafkaError)}
+        return {
+            broker_id: _traffic(response)
+            for broker_id, response in responses.items()
+            if not isinstance(response, KafkaError)
+        }
 
 
 def _traffic(response: pb.DescribeTrafficResponse) -> BrokerTraffic:
-    topics = {each.name: TopicTraffic(each.records_in, each.bytes_in, each.bytes_out) for each in response.topics}
+    topics = {topic.name: TopicTraffic(topic.records_in, topic.bytes_in, topic.bytes_out) for topic in response.topics}
     return BrokerTraffic(response.broker_epoch, response.time_ms, topics)

@@ -81,13 +81,16 @@ class AsyncTransactionAdmin:
         responses: dict[int, pb.ListTransactionsResponse] = await ask_every_broker(
             self._client(), "ListTransactions", request, "transactions", self._config.request_timeout_ms
         )
-        found = {entry.transactional_id: entry for response in responses.values() for entry in response.transactions}
+        transactions = {
+            entry.transactional_id: entry for response in responses.values() for entry in response.transactions
+        }
         return sorted(
-            TransactionListing(entry.transactional_id, entry.producer_id, entry.state) for entry in found.values()
+            TransactionListing(entry.transactional_id, entry.producer_id, entry.state)
+            for entry in transactions.values()
         )
 
     async def describe_transactions(self, transactional_ids: Iterable[str]) -> dict[str, TransactionDescription]:
-        """Returns state, producer and partitions.
+        """Returns the state, the producer and the partitions of each transactional id.
 
         :raises TransactionalIdNotFoundError: an id does not exist
         """
@@ -143,16 +146,16 @@ class AsyncTransactionAdmin:
         responses: dict[int, pb.DescribeProducersResponse] = await ask_every_broker(
             self._client(), "DescribeProducers", pb.DescribeProducersRequest(), "open transactions", timeout_ms
         )
-        found = [
+        open_producers = [
             (described, producer)
             for response in responses.values()
             for described in response.partitions
             for producer in described.producers
             if producer.transaction_start_offset >= 0
         ]
-        owners = await self._owners({producer.producer_id for _, producer in found})
+        owners = await self._owners({producer.producer_id for _, producer in open_producers})
         transactions, sees_all = [], None
-        for described, producer in found:
+        for described, producer in open_producers:
             topic_partition = TopicPartition(described.topic, described.partition)
             owner = owners.get(producer.producer_id)
             if owner is not None and topic_partition not in owner.topic_partitions:
@@ -182,8 +185,9 @@ class AsyncTransactionAdmin:
         return known is not None and known.current_transaction_start_offset == producer.transaction_start_offset
 
     async def _may_describe_all(self) -> bool:
-        """True if this client may describe all transactional ids. Lists silently omit those that it may not see, so
-        this asks for an id that does not exist.
+        """Returns True if this client may describe all transactional ids.
+
+        Lists silently omit those that it may not see, so this asks for an id that does not exist.
         """
         try:
             await self.describe_transactions([str(uuid4())])
@@ -255,7 +259,7 @@ async def _describe(client: CoordinatorClient, name: str) -> TransactionDescript
         entry.producer_epoch,
         entry.timeout_ms,
         entry.start_time_ms if entry.start_time_ms >= 0 else None,
-        tuple(sorted(TopicPartition(each.topic, each.partition) for each in entry.partitions)),
+        tuple(sorted(TopicPartition(added.topic, added.partition) for added in entry.partitions)),
         entry.client_id,
         entry.client_host,
         str(client.address or ""),

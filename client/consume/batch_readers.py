@@ -42,14 +42,14 @@ class CursorReader:
         self.is_full = self._size_bytes >= _POLL_BYTES_MAX
         return data
 
-    def read(self, batch: OpenBatch, first: int, found: list[Any], records_max: int) -> bool:
+    def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:
         cursor: RecordCursor = batch.records
         topic, partition, leader_epoch, timestamp_type = _shared_fields(batch)
         while cursor.advance():
             if cursor.offset < first:
                 continue
             key, value = cursor.key, cursor.value
-            made = ConsumerRecord(
+            consumer_record = ConsumerRecord(
                 topic,
                 partition,
                 leader_epoch,
@@ -64,8 +64,8 @@ class CursorReader:
                 -1 if value is None else len(value),
                 cursor.headers_size,
             )
-            found.append(made)
-            if len(found) >= records_max:
+            taken.append(consumer_record)
+            if len(taken) >= records_max:
                 return False
         return True
 
@@ -79,14 +79,14 @@ class CodecReader(CursorReader):
             batch = codec.uncompressed_batch(batch, header, self._uncompressed(batch, 0, header))
         return codec.read_batch(batch)
 
-    def read(self, batch: OpenBatch, first: int, found: list[Any], records_max: int) -> bool:
+    def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:
         topic, partition, leader_epoch, timestamp_type = _shared_fields(batch)
         for record in batch.records:
             offset = record.offset
             if offset < first:
                 continue
             key, value, headers = record.key, record.value, record.headers
-            made = ConsumerRecord(
+            consumer_record = ConsumerRecord(
                 topic,
                 partition,
                 leader_epoch,
@@ -101,8 +101,8 @@ class CodecReader(CursorReader):
                 -1 if value is None else len(value),
                 _headers_size(headers) if headers else -1,
             )
-            found.append(made)
-            if len(found) >= records_max:
+            taken.append(consumer_record)
+            if len(taken) >= records_max:
                 return False
         return True
 

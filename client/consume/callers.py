@@ -78,7 +78,7 @@ class Callers:
         return caller
 
     def for_read(self, task: asyncio.Task[Any] | None) -> Caller:
-        """Like `of`, but returns a caller that is not polling. A task can start several reads, as with `gather`."""
+        """Returns a caller for this task that is not polling yet. A task can start several reads, as with `gather`."""
         caller = self.of(task)
         if caller.is_polling:
             caller.has_returned = True

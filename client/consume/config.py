@@ -86,7 +86,7 @@ def _check_group(values: dict[str, Any]) -> None:
 def _assignors(strategy: Any) -> tuple[Assignor, ...]:
     """Creates the assignors for one consumer. They are not shared, because they remember its partitions."""
     entries = [strategy] if isinstance(strategy, str | Assignor | type) else list(strategy or ())
-    made: list[Assignor] = []
+    assignors: list[Assignor] = []
     for entry in entries:
         known = ASSIGNORS.get(entry) if isinstance(entry, str) else entry
         if isinstance(known, type) and issubclass(known, Assignor):
@@ -94,7 +94,7 @@ def _assignors(strategy: Any) -> tuple[Assignor, ...]:
         if not isinstance(known, Assignor):
             names = ", ".join(repr(name) for name in ASSIGNORS)
             raise invalid("partition_assignment_strategy", entry, f"one of {names}, or an Assignor object")
-        made.append(known)
-    if not made or len({assignor.name for assignor in made}) < len(made):
+        assignors.append(known)
+    if not assignors or len({assignor.name for assignor in assignors}) < len(assignors):
         raise invalid("partition_assignment_strategy", strategy, "a list with at least one assignor and no duplicates")
-    return tuple(made)
+    return tuple(assignors)

@@ -227,7 +227,7 @@ def abandon(core: ConsumerCore) -> None:
 
 
 def known(offsets: Mapping[TopicPartition, OffsetAndTimestamp | None]) -> dict[TopicPartition, int]:
-    return {partition: found.offset for partition, found in offsets.items() if found is not None}
+    return {partition: entry.offset for partition, entry in offsets.items() if entry is not None}
 
 
 def checked_times(timestamps: Mapping[Partition, int]) -> dict[TopicPartition, int]:

@@ -198,7 +198,7 @@ class ConsumerCore:
             self._on_group()
 
     def _on_group(self) -> None:
-        """Called if the group needs the user's thread, or if positions have become known."""
+        """Wakes the fetcher and the user's thread, when the group needs that thread or positions have become known."""
         self.fetcher.wake_here()
         self._on_data()
 
@@ -222,9 +222,9 @@ class ConsumerCore:
         self.fetcher.wake()
 
     def set_paused(self, partitions: Collection[Partition], paused: bool) -> None:
-        found = [self.of(partition) for partition in partitions]
+        positions = [self.of(partition) for partition in partitions]
         with self.lock:
-            for position in found:
+            for position in positions:
                 position.paused = paused
         self.fetcher.wake()
         self.wake()
@@ -281,8 +281,9 @@ class ConsumerCore:
         return remaining_s if commit_due_s is None else min(remaining_s, commit_due_s)
 
     def forget_after_fork(self) -> None:
-        """Called in a child process: the thread of the event loop exists only in the parent, so no record would ever
-        arrive.
+        """Marks the consumer as closed in a child process.
+
+        The thread of the event loop exists only in the parent, so no record would ever arrive.
         """
         self.closed = True
         self.closed_reason = f"this consumer was created before a fork; {FORK_ADVICE}"
@@ -445,7 +446,7 @@ class ConsumerCore:
         """Looks up offsets by time, or with EARLIEST and LATEST. With `timeout_ms` None, the configured timeout
         applies.
         """
-        found: dict[TopicPartition, OffsetAndTimestamp | None] = {}
+        offsets: dict[TopicPartition, OffsetAndTimestamp | None] = {}
         named = {TopicPartition(*partition): timestamp for partition, timestamp in timestamps.items()}
         unknown = {partition.topic for partition in named if self.cluster.cache.leader_of(partition) is None}
         if unknown:
@@ -455,9 +456,9 @@ class ConsumerCore:
             named,
             isolation_level=self.fetcher.isolation_level,
             timeout_ms=self.config.default_api_timeout_ms if timeout_ms is None else timeout_ms,
-            on_found=found.__setitem__,
+            on_found=offsets.__setitem__,
         )
-        return found
+        return offsets
 
     async def partitions_for_topic(self, topic: str) -> set[int] | None:
         if self.cluster.cache.topic(topic) is None:

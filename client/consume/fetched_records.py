@@ -59,7 +59,9 @@ class FetchedRecords:
     def take_deserialized(
         self, deserializer: RecordDeserializer, caller: Caller, records_max: int, only: Only = ()
     ) -> Polled:
-        """Like `take`, with deserialized keys and values. It ends before the first record that cannot be read.
+        """Returns records as `take` does, with deserialized keys and values.
+
+        It ends before the first record that cannot be read.
 
         :raises BadRecordError: that record is the very first
         """
@@ -76,7 +78,7 @@ class FetchedRecords:
     async def take_deserialized_async(
         self, deserializer: RecordDeserializer, caller: Caller, records_max: int, only: Only
     ) -> Polled:
-        """Like `take_deserialized`, for a deserializer that must be awaited."""
+        """Returns records as `take_deserialized` does, for a deserializer that must be awaited."""
         held = self._hold(caller, records_max, only)
         deserialized: Polled = {partition: [] for partition in held}
         try:
@@ -131,7 +133,7 @@ class FetchedRecords:
         return None
 
     def _hold(self, caller: Caller, records_max: int, only: Only) -> Polled:
-        """Like `take`, but the partitions keep the records, and the positions stay before them."""
+        """Returns records as `take` does, but the partitions keep them, and the positions stay before them."""
         return without_collector(partial(self._take, caller, records_max, only, hold=True))
 
     def _take(self, caller: Caller, records_max: int, only: Only, *, hold: bool) -> Polled:

@@ -78,7 +78,7 @@ class Fetcher:
         self._loop.call_soon_threadsafe(self.wake_here)
 
     def wake_here(self) -> None:
-        """Like `wake`, but called on the event loop."""
+        """Wakes the fetcher. Unlike `wake`, it must be called on the event loop."""
         if not self._pump_due and not self.closed:
             self._pump_due = True
             self._loop.call_soon(self._pump)
@@ -147,7 +147,7 @@ class Fetcher:
             self._tick = self._loop.call_later(_TICK_S, self._on_tick)
 
     def _on_topic_recreated(self, position: PartitionPosition) -> None:
-        """The topic was deleted and created again, so the old offset and leader epoch are meaningless.
+        """Resets the position in a topic that was created again, where the old offset and epoch are meaningless.
 
         The new topic is read from its first record, even with `auto_offset_reset="latest"`, because this consumer was
         there before it. Kafka's clients do the same when they notice that a log was truncated (KIP-320).
@@ -319,11 +319,11 @@ class Fetcher:
                 if (position := self._positions.get(topic_partition)) is not None and position.reset == timestamp
             }
 
-        def on_found(topic_partition: TopicPartition, found: OffsetAndTimestamp | None) -> None:
+        def on_found(topic_partition: TopicPartition, start: OffsetAndTimestamp | None) -> None:
             with self._lock:
                 position = self._positions.get(topic_partition)
-                if position is not None and position.generation == generations.get(topic_partition) and found:
-                    position.reset_to(found.offset)
+                if position is not None and position.generation == generations.get(topic_partition) and start:
+                    position.reset_to(start.offset)
             del wanted[topic_partition]  # so that it can be looked up again without waiting for the others
             self.wake_here()
             self._on_data()

@@ -45,8 +45,8 @@ async def look_up_offsets(
 
     def take(partition: TopicPartition, response: PartitionListOffsetsResponse) -> None:
         epoch = response.leader_epoch if response.leader_epoch >= 0 else None
-        found = OffsetAndTimestamp(response.offset, response.timestamp, epoch)
-        on_found(partition, None if response.offset < 0 else found)
+        offset = OffsetAndTimestamp(response.offset, response.timestamp, epoch)
+        on_found(partition, None if response.offset < 0 else offset)
 
     await ask_for_offsets(cluster, timestamps, isolation_level, timeout_ms, take)
 
@@ -58,7 +58,7 @@ async def ask_for_offsets(
     timeout_ms: float,
     on_response: OnResponse,
 ) -> None:
-    """Like `look_up_offsets`, but passes on the responses as they are."""
+    """Asks the leaders for offsets as `look_up_offsets` does, but passes on the responses as they are."""
     deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
     backoff = Backoff(cluster.random)
     pending = dict(timestamps)

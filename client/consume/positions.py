@@ -46,8 +46,8 @@ class BatchReader(Protocol):
 
     def open(self, buffer: bytes, position: int, header: RecordBatchHeader) -> Any: ...
 
-    def read(self, batch: OpenBatch, first: int, found: list[Any], records_max: int) -> bool:
-        """Adds records from offset `first` on, until `found` has `records_max`. Returns True if the batch has ended."""
+    def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:
+        """Adds records from offset `first` on, until `taken` has `records_max`. Returns True if the batch has ended."""
 
 
 class Checkpoint(NamedTuple):
@@ -215,7 +215,7 @@ class PartitionPosition:
         return self.position is not None and self.checkpoint is not None and self.position != self.checkpoint.offset
 
     def undo(self) -> None:
-        """A transaction was aborted. Reads everything again since the last commit, or since reading began."""
+        """Handles an aborted transaction. Reads everything again since the last commit, or since reading began."""
         if self.checkpoint is not None and (self.is_uncommitted or self.is_held):
             self._return_to(*self.checkpoint)
 
@@ -225,13 +225,13 @@ class PartitionPosition:
         self.position_epoch = self.last_fetched_epoch = epoch
 
     def await_committed(self, sent_offset: int | None = None) -> None:
-        """It is unknown whether a transaction was committed. Reads nothing until the committed offset is known."""
+        """Handles a transaction whose outcome is unknown. Reads nothing until the committed offset is known."""
         self._move(None, None, self.checkpoint)
         self.sent_offset = sent_offset
         self.awaits_committed = True
 
     def is_of_recreated_topic(self, topic_id: UUID) -> bool:
-        """True if the next fetch would read from another topic with the same name."""
+        """Returns True if the next fetch would read from another topic with the same name."""
         return self.topic_id not in (None, topic_id)
 
     @property
@@ -250,12 +250,12 @@ class PartitionPosition:
             self._skip_to(offset)
 
     def out_of_range(self, reset: int) -> None:
-        """The broker does not have the next offset. `reset` says where to continue."""
+        """Drops the next offset, which the broker does not have. `reset` says where to continue."""
         self.fetch_offset = None
         self.reset = reset
 
     def truncated_to(self, end_offset: int, epoch: int) -> None:
-        """The log was truncated below the position (KIP-320). Goes back to where it still matches."""
+        """Handles a log that was truncated below the position (KIP-320). Goes back to where it still matches."""
         offset = end_offset if self.position is None else min(self.position, end_offset)
         kept = self.checkpoint
         self._move(offset, None, kept if kept is not None and kept.offset <= offset else Checkpoint(offset, None))
@@ -286,30 +286,30 @@ class PartitionPosition:
         :raises KafkaError: an error of fetching, after all records before it were returned; if nothing says where to
             continue, it is raised again until a seek
         """
-        found = self.take_held(records_max) if self.is_held else []
-        while len(found) < records_max and not reader.is_full:
+        taken = self.take_held(records_max) if self.is_held else []
+        while len(taken) < records_max and not reader.is_full:
             batch = self._batch or self._next_batch(reader, check_crc=check_crc)
             if batch is None:
                 break
             assert self.position is not None
             try:
-                has_ended = reader.read(batch, self.position, found, records_max)
+                has_ended = reader.read(batch, self.position, taken, records_max)
             except reader.errors as error:
-                if found:
-                    self.position = found[-1].offset + 1
+                if taken:
+                    self.position = taken[-1].offset + 1
                 self._damaged(batch.header, str(error))
                 break
-            self.position = batch.header.next_offset if has_ended else found[-1].offset + 1
+            self.position = batch.header.next_offset if has_ended else taken[-1].offset + 1
             self.position_epoch = batch.leader_epoch
             self._batch = None if has_ended else batch
         failure = self.error
-        if not found and failure is not None and not self._chunks:
+        if not taken and failure is not None and not self._chunks:
             # If a fetch is still possible, a persistent error comes back with the next one. Otherwise the error must be
             # kept.
             if self.fetch_offset is not None or self.reset is not None or self.awaits_committed:
                 self.error = None
             raise failure
-        return found
+        return taken
 
     def _next_batch(self, reader: BatchReader, *, check_crc: bool) -> OpenBatch | None:
         """Opens the next batch. Returns None if there is none, or if it is damaged, in which case `error` is set."""

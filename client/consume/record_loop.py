@@ -79,7 +79,10 @@ class RecordIterator:
         poll: Callable[[], ConsumerRecord | None],
         deserialize: Callable[[ConsumerRecord], Any] | None,
     ) -> None:
-        """`poll` waits for the next record like `RecordLoop.peek`, and returns None if the iteration ends."""
+        """Creates the iterator.
+
+        `poll` waits for the next record like `RecordLoop.peek`, and returns None if the iteration ends.
+        """
         self._loop: Final = loop
         self._poll: Final = poll
         self._deserialize: Final = deserialize

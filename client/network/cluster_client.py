@@ -268,7 +268,7 @@ class ClusterClient:
         return addresses
 
     async def _live_first(self) -> list[BrokerAddress]:
-        """Like `_candidates`, but one that is known to be alive comes first."""
+        """Returns the addresses of `_candidates`, beginning with one that is known to be alive."""
         if self._last_answered is None:
             await self.refresh()
         addresses = self._candidates()

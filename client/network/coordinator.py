@@ -48,7 +48,7 @@ class CoordinatorClient:
     """The connection to the coordinator of one group or transactional id. It runs on one event loop."""
 
     def __init__(self, cluster: ClusterClient, name: str, *, is_transactional: bool = False) -> None:
-        """`name` is the id of the group, or the transactional id."""
+        """Creates a client for the coordinator of `name`, which is a group id or a transactional id."""
         self.name = name
         self._of = _described(name, is_transactional)
         self._is_transactional = is_transactional
@@ -166,11 +166,11 @@ class CoordinatorClient:
 
     async def _has_moved(self, asked: BrokerAddress) -> bool:
         try:
-            found = await self._find()
+            current = await self._find()
         except KafkaError as error:
             logger.debug("coordinator_not_found name=%s error=%s", self.name, error)
             return False
-        return found != asked
+        return current != asked
 
     async def _find(self) -> BrokerAddress:
         """Looks for the coordinator. Simultaneous calls share one search."""
@@ -190,11 +190,13 @@ class CoordinatorClient:
         response: FindCoordinatorResponse = await self._cluster.call_any(
             "FindCoordinator", request, _FIND_TIMEOUT_MS, attempt_ms=_FIND_ATTEMPT_MS
         )
-        for found in response.coordinators:
-            if found.group_id == self.name:
-                if found.error_code:
-                    raise error_for(found.error_code, found.error_message or f"no coordinator was found for {self._of}")
-                return BrokerAddress(found.host, found.port)
+        for coordinator in response.coordinators:
+            if coordinator.group_id == self.name:
+                if coordinator.error_code:
+                    raise error_for(
+                        coordinator.error_code, coordinator.error_message or f"no coordinator was found for {self._of}"
+                    )
+                return BrokerAddress(coordinator.host, coordinator.port)
         raise CoordinatorNotAvailableError(f"no coordinator was found for {self._of}")
 
 

@@ -51,8 +51,8 @@ def grpc_servers(kafka_servers: str, *, has_tls: bool = False) -> str | None:
     listeners = [address for address in parse_bootstrap_servers(kafka_servers) if _speaks_kafka(address)]
     if not listeners:
         return None
-    if found := [str(grpc) for kafka in listeners if (grpc := _grpc_address(kafka, keeps_host=has_tls))]:
-        return ",".join(found)
+    if addresses := [str(grpc) for kafka in listeners if (grpc := _grpc_address(kafka, keeps_host=has_tls))]:
+        return ",".join(addresses)
     if _is_klamm(listeners[0]):
         raise NodeNotReadyError(
             f"{listeners[0]} is Klamm's port for Kafka clients, and this command needs the gRPC port. That is the "
@@ -65,14 +65,17 @@ def grpc_servers(kafka_servers: str, *, has_tls: bool = False) -> str | None:
 
 
 def _speaks_kafka(address: BrokerAddress) -> bool:
-    """True if the address answers ApiVersions, which brokers do even before a login."""
+    """Returns True if the address answers ApiVersions, which brokers do even before a login."""
     with suppress(*_NO_BROKER), socket.create_connection(address, _SECONDS_MAX) as connection:
         return bool(kafka_call(connection, ApiVersionsRequest(), ApiVersionsResponse).api_keys)
     return False
 
 
 def _is_klamm(kafka: BrokerAddress) -> bool:
-    """Klamm's Kafka listener tells a browser that it is wrong there. Apache Kafka closes the connection."""
+    """Returns True if the Kafka listener is Klamm's, which answers an HTTP request with a hint.
+
+    Apache Kafka closes the connection.
+    """
     with suppress(*_NO_BROKER), socket.create_connection(kafka, _SECONDS_MAX) as connection:
         connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
         return _read(connection, 4) == b"HTTP"
@@ -85,7 +88,10 @@ def _grpc_address(kafka: BrokerAddress, *, keeps_host: bool) -> BrokerAddress | 
 
 
 def grpc_addresses(kafka: BrokerAddress) -> list[BrokerAddress]:
-    """The gRPC address that this broker advertises, then the one that it listens at. Empty if it does not tell."""
+    """Returns the gRPC address that this broker advertises, then the one that it listens at.
+
+    Empty if it does not tell.
+    """
     with suppress(*_NO_BROKER), socket.create_connection(kafka, _SECONDS_MAX) as connection:
         connection.settimeout(_SECONDS_MAX)
         cluster = kafka_call(connection, MetadataRequest(topics=()), MetadataResponse)
@@ -99,7 +105,9 @@ def grpc_addresses(kafka: BrokerAddress) -> list[BrokerAddress]:
         response = kafka_call(connection, DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
         values = {config.name: config.value for result in response.results for config in result.configs}
         addresses = _addresses_beside({broker.host for broker in cluster.brokers}, values)
-        return [BrokerAddress(kafka.host, each.port) if each.host in _ANY_HOST else each for each in addresses]
+        return [
+            BrokerAddress(kafka.host, address.port) if address.host in _ANY_HOST else address for address in addresses
+        ]
     return []
 
 
@@ -143,8 +151,8 @@ def kafka_call(
         raise ValueError(f"a response of {size} bytes")
     frame, schema = _read(connection, size), cast("Any", response)
     _, header_bytes = entity_reader(schema.__header_schema__)(frame, 0)
-    found: Response = entity_reader(schema)(frame, header_bytes)[0]
-    return found
+    decoded: Response = entity_reader(schema)(frame, header_bytes)[0]
+    return decoded
 
 
 def _read(connection: socket.socket, size: int) -> bytes:

@@ -55,7 +55,7 @@ class ClientLogin:
         return self._renew_at
 
     async def log_in(self, stub: Any, refused: Metadata | None = None) -> Metadata:
-        """The metadata for a call, after a login through this stub if one is needed.
+        """Returns the metadata for a call, after a login through this stub if one is needed.
 
         :param refused: the metadata that a broker has just refused
         :raises SaslAuthenticationFailedError: user or password are wrong
@@ -73,7 +73,7 @@ class ClientLogin:
         self._renew_at = 0.0
 
     def is_good(self, refused: Metadata | None) -> bool:
-        """True if a call needs no new login."""
+        """Returns True if a call needs no new login."""
         return bool(self._metadata) and self._metadata is not refused and self._loop.time() < self._renew_at
 
     async def _exchange(self, stub: Any) -> LoginResponse:
@@ -101,7 +101,10 @@ class ClientLogin:
 
 
 def _oauth_token(provider: Any) -> str:
-    """:raises SaslAuthenticationFailedError: there is none"""
+    """Returns the token from a provider or a file.
+
+    :raises SaslAuthenticationFailedError: there is none
+    """
     try:
         token = provider.token() if hasattr(provider, "token") else Path(provider).read_text(encoding="ascii").strip()
     except Exception as error:
@@ -121,9 +124,9 @@ class LoggedInStub:
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._stub, name)
-        made = self._stream(method) if name in _STREAMS else self._call(method)
-        setattr(self, name, made)
-        return made
+        wrapper = self._stream(method) if name in _STREAMS else self._call(method)
+        setattr(self, name, wrapper)
+        return wrapper
 
     def _call(self, method: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         async def call(request: Any, timeout: float | None = None, **options: Any) -> Any:
@@ -142,7 +145,7 @@ class LoggedInStub:
         return call
 
     async def _log_in(self, ends_at: float | None, refused: Metadata | None = None) -> Metadata:
-        """One login at a time.
+        """Logs in if that is needed, and returns the metadata for a call. Only one login runs at a time.
 
         :raises RequestTimedOutError: it takes longer than the call may
         """
@@ -166,5 +169,5 @@ def _now() -> float:
 
 
 def _left(ends_at: float | None) -> float | None:
-    """The seconds that a call still has."""
+    """Returns the seconds that a call still has."""
     return None if ends_at is None else max(0.001, ends_at - _now())

@@ -113,7 +113,10 @@ class LoopThread:
         return self._pid != os.getpid()
 
     def check(self) -> None:
-        """:raises IllegalStateError: this thread must not wait for the loop"""
+        """Checks that the calling thread may block until the loop has done its work.
+
+        :raises IllegalStateError: this thread must not wait for the loop
+        """
         if self.is_inherited:
             raise inherited_client_error()
         refuse_green_threads()
@@ -125,7 +128,10 @@ class LoopThread:
         self.check_locks()
 
     def check_locks(self) -> None:
-        """:raises IllegalStateError: this thread holds a lock that the loop may wait for"""
+        """Checks that waiting for the loop cannot cause a deadlock.
+
+        :raises IllegalStateError: this thread holds a lock that the loop may wait for
+        """
         for reference in self._locks.copy():
             lock = reference()
             if lock is not None and is_mine(lock):
@@ -133,7 +139,7 @@ class LoopThread:
 
 
 def is_mine(lock: threading.RLock) -> bool:
-    """True if this thread holds the lock."""
+    """Returns True if this thread holds the lock."""
     return bool(lock._is_owned())  # type: ignore[attr-defined]  # threading.Condition uses the same method
 
 
@@ -148,18 +154,21 @@ def loop_thread() -> LoopThread:
 
 
 def on_loop_thread() -> bool:
-    """True on the loop thread of this process."""
+    """Returns True on the loop thread of this process."""
     return _current is not None and _current.is_current
 
 
 def check_locks() -> None:
-    """Like `LoopThread.check_locks`, if there is a loop thread."""
+    """Calls `LoopThread.check_locks`, if there is a loop thread."""
     if _current is not None:
         _current.check_locks()
 
 
 def check_loop(loop: object) -> None:
-    """:raises IllegalStateError: the loop belongs to blocking clients of the parent process"""
+    """Checks that the event loop was not lost in a fork.
+
+    :raises IllegalStateError: the loop belongs to blocking clients of the parent process
+    """
     if any(lost is loop for lost in _lost_loops):
         raise inherited_client_error()
 

@@ -194,11 +194,11 @@ def partition_info(topic: str, partition: PartitionDescription) -> PartitionInfo
 
 def bucket_info(responses: Iterable[DescribeClusterResponse]) -> BucketInfo | None:
     """Returns the newest that these brokers know about the bucket, or None if none of them names one."""
-    found = [each for each in responses if each.HasField("bucket")]
-    if not found:
+    with_bucket = [response for response in responses if response.HasField("bucket")]
+    if not with_bucket:
         return None
-    newest = max(found, key=lambda each: each.metadata_end_offset).bucket
-    ages = (each.bucket.restorable_age_ms for each in found if each.bucket.restorable_age_ms >= 0)
+    newest = max(with_bucket, key=lambda response: response.metadata_end_offset).bucket
+    ages = (response.bucket.restorable_age_ms for response in with_bucket if response.bucket.restorable_age_ms >= 0)
     return BucketInfo(newest.url, newest.size_bytes, min(ages, default=None))
 
 

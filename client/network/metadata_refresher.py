@@ -24,7 +24,10 @@ class MetadataRefresher:
     """Runs one refresh at a time, and less often while they bring nothing new. It runs on the client's event loop."""
 
     def __init__(self, cluster: ClusterClient, on_refreshed: Callable[[], None]) -> None:
-        """`on_refreshed` is called after each attempt, and must request another one if a leader is still missing."""
+        """Creates an idle refresher.
+
+        `on_refreshed` is called after each attempt, and must request another one if a leader is still missing.
+        """
         self._cluster = cluster
         self._on_refreshed = on_refreshed
         self._backoff = Backoff(cluster.random, initial_ms=_PAUSE_MS)

@@ -37,7 +37,10 @@ def ignore_harmless_poller_errors(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def is_harmless_poller_error(error: BaseException | None) -> bool:
-    """True for the two errors above. The same errors from any other code are not harmless."""
+    """Returns True for the two errors that the module's docstring describes.
+
+    The same errors from any other code are not harmless.
+    """
     is_closed_loop = isinstance(error, RuntimeError) and str(error) == "Event loop is closed"
     if error is None or not (is_closed_loop or isinstance(error, BlockingIOError)):
         return False

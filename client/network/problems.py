@@ -27,22 +27,30 @@ def problem_list(
     direct: Mapping[int, pb.ProblemReport] = {
         broker.broker_id: broker.own_problems for broker in brokers if broker.HasField("own_problems")
     }
-    others = [each for each in controllers if quorum is None or each.controller_id != quorum.controller_id]
+    others = [
+        controller for controller in controllers if quorum is None or controller.controller_id != quorum.controller_id
+    ]
 
     def joined(field: str) -> list[pb.Problem]:
         return [
-            *(each for each in getattr(collected, field) if each.controller_id >= 0 or each.broker_id not in direct),
-            *(each for report in direct.values() for each in getattr(report, field)),
-            *(each for other in others for each in getattr(other.problems, field) if each.controller_id >= 0),
+            *(
+                problem
+                for problem in getattr(collected, field)
+                if problem.controller_id >= 0 or problem.broker_id not in direct
+            ),
+            *(problem for report in direct.values() for problem in getattr(report, field)),
+            *(problem for other in others for problem in getattr(other.problems, field) if problem.controller_id >= 0),
         ]
 
-    problems = sorted(joined("problems"), key=lambda each: (each.topic, each.partition, each.broker_id, each.kind))
+    problems = sorted(
+        joined("problems"), key=lambda problem: (problem.topic, problem.partition, problem.broker_id, problem.kind)
+    )
     return ProblemList(
-        faults=tuple(_problem(each) for each in problems if is_fault(each.kind)),
-        notices=tuple(_problem(each) for each in problems if not is_fault(each.kind)),
-        events=tuple(map(_problem, sorted(joined("events"), key=lambda each: each.time_ms))),
-        faults_left_out=max(collected.faults_left_out, sum(each.faults_left_out for each in direct.values())),
-        notices_left_out=max(collected.notices_left_out, sum(each.notices_left_out for each in direct.values())),
+        faults=tuple(_problem(problem) for problem in problems if is_fault(problem.kind)),
+        notices=tuple(_problem(problem) for problem in problems if not is_fault(problem.kind)),
+        events=tuple(map(_problem, sorted(joined("events"), key=lambda event: event.time_ms))),
+        faults_left_out=max(collected.faults_left_out, sum(report.faults_left_out for report in direct.values())),
+        notices_left_out=max(collected.notices_left_out, sum(report.notices_left_out for report in direct.values())),
         unheard_brokers=tuple(broker for broker in collected.unheard_brokers if broker not in direct),
     )
 

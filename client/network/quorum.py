@@ -23,7 +23,7 @@ def describe_quorum(address: str, timeout_ms: float = 2000) -> QuorumInfo:
 
 
 async def describe_quorum_async(address: str, timeout_ms: float = 2000) -> QuorumInfo:
-    """Like `describe_quorum`, on the running event loop."""
+    """Describes the quorum as `describe_quorum` does, on the running event loop."""
     return quorum_info(await ask_controller(address, timeout_ms))
 
 

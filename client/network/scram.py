@@ -36,7 +36,10 @@ class ScramLogin:
         return f"{_HEADER}{self._bare}".encode()
 
     def last(self, response: bytes) -> bytes:
-        """:raises SaslAuthenticationFailedError: the answer is not one of SCRAM"""
+        """Returns the client's final message, given the server's first one.
+
+        :raises SaslAuthenticationFailedError: the answer is not one of SCRAM
+        """
         text = response.decode(errors="replace")
         parts = dict(part.split("=", 1) for part in text.split(",") if "=" in part)
         try:
@@ -55,7 +58,10 @@ class ScramLogin:
         return f"{without_proof},p={base64.b64encode(proof).decode()}".encode()
 
     def check(self, response: bytes) -> None:
-        """:raises SaslAuthenticationFailedError: the server does not know the user's credential."""
+        """Checks the signature in the server's final message.
+
+        :raises SaslAuthenticationFailedError: the server does not know the user's credential.
+        """
         expected = b"v=" + base64.b64encode(self._signature)
         if not self._signature or not hmac.compare_digest(response, expected):
             raise SaslAuthenticationFailedError("this is not the broker that it says it is: it does not know the user")

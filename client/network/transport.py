@@ -80,7 +80,9 @@ class Channels:
         setup_timeout_ms: int = SETUP_TIMEOUT_MS,
         kind: str = "client",
     ) -> None:
-        """:raises IllegalStateError: gRPC cannot work in this process, because of a fork, gevent or eventlet
+        """Prepares the channels, without connecting yet.
+
+        :raises IllegalStateError: gRPC cannot work in this process, because of a fork, gevent or eventlet
         :raises KafkaConfigurationError: a certificate or key cannot be used
         """
         check_fork()
@@ -116,8 +118,8 @@ class Channels:
         `produce_message.py`. It also has TakeJobs of the Records service.
         """
         check_fork()
-        found = self._channels.get(address)
-        if found is None:
+        connection = self._channels.get(address)
+        if connection is None:
             self.user.connect()
             ignore_harmless_poller_errors(asyncio.get_running_loop())
             user_agent = ("grpc.primary_user_agent", f"klamm/{self._client_id}")
@@ -136,8 +138,8 @@ class Channels:
             stub.TakeJobs = RecordsStub(channel).TakeJobs  # type: ignore[no-untyped-call,unused-ignore]
             if self._login is not None:
                 stub = LoggedInStub(stub, self._login)
-            found = self._channels[address] = (channel, stub)
-        return found[1]
+            connection = self._channels[address] = (channel, stub)
+        return connection[1]
 
     async def close(self) -> None:
         """Cancels all calls and closes all connections."""
@@ -189,7 +191,10 @@ async def _response(stream: Awaitable[Response]) -> Response:
 
 
 def ended_while_writing(error: grpc.RpcError) -> bool:
-    """Whether the other side has ended a stream while this one still wrote. The status that it gave is lost then."""
+    """Returns whether the other side has ended a stream while this one still wrote.
+
+    The status that it gave is lost then.
+    """
     return (
         isinstance(error, grpc.aio.AioRpcError)
         and error.code() is grpc.StatusCode.INTERNAL

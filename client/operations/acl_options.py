@@ -48,15 +48,18 @@ class Grant(NamedTuple):
 def resources(
     topics: Sequence[str] | None, groups: Sequence[str] | None, cluster: bool, transactional_ids: Sequence[str] | None
 ) -> list[Resource]:
-    """The resources of a command, in the order of its options."""
-    found = [(ResourceType.TOPIC, name) for name in topics or ()]
-    found += [(ResourceType.GROUP, name) for name in groups or ()]
-    found += [(ResourceType.CLUSTER, CLUSTER_NAME)] if cluster else []
-    return found + [(ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()]
+    """Returns the resources of a command, in the order of its options."""
+    chosen = [(ResourceType.TOPIC, name) for name in topics or ()]
+    chosen += [(ResourceType.GROUP, name) for name in groups or ()]
+    chosen += [(ResourceType.CLUSTER, CLUSTER_NAME)] if cluster else []
+    return chosen + [(ResourceType.TRANSACTIONAL_ID, name) for name in transactional_ids or ()]
 
 
 def parse_pattern_type(text: str) -> PatternType:
-    """:raises AclOptionError: there is no such type"""
+    """Returns the pattern type with this name, ignoring case.
+
+    :raises AclOptionError: there is no such type
+    """
     try:
         return PatternType[text.upper()]
     except KeyError:
@@ -67,7 +70,7 @@ def parse_pattern_type(text: str) -> PatternType:
 def parse_role(
     chosen: Sequence[Resource], operations: Sequence[str], producer: bool, consumer: bool, idempotent: bool
 ) -> Role | None:
-    """What --producer and --consumer stand for, or the operations; None if none is named.
+    """Returns what --producer and --consumer stand for, or the operations; None if none is named.
 
     :raises AclOptionError: they do not go together, or there is no such operation
     """
@@ -104,7 +107,7 @@ def _operation(text: str) -> Operation:
 def entries(
     chosen: Sequence[Resource], pattern_type: PatternType, grant: Grant, role: Role | None
 ) -> list[AccessControlEntry]:
-    """The ACLs that a command names; none if it names nobody.
+    """Returns the ACLs that a command names; none if it names nobody.
 
     :raises AclOptionError: no resource is named, or an operation that it does not have
     """
@@ -128,7 +131,9 @@ def _entries(
         pattern = PatternType.LITERAL if resource_type is ResourceType.CLUSTER else pattern_type
         for operation in (Operation.ALL,) if role is None else role.get(resource_type, ()):
             if operation not in (Operation.ALL, *SUPPORTED_OPERATIONS[resource_type]):
-                known = ", ".join(each.label for each in (*SUPPORTED_OPERATIONS[resource_type], Operation.ALL))
+                known = ", ".join(
+                    supported.label for supported in (*SUPPORTED_OPERATIONS[resource_type], Operation.ALL)
+                )
                 raise AclOptionError(
                     f"{resource_type.name.lower()} {name!r} has no operation {operation.label}; it has {known}"
                 )
@@ -147,7 +152,7 @@ def filters(
             AccessControlFilter(kind, PatternType.ANY if kind is ResourceType.CLUSTER else pattern_type, name)
             for kind, name in chosen
         ]
-    return [AccessControlFilter.exactly(each) for each in wanted]
+    return [AccessControlFilter.exactly(entry) for entry in wanted]
 
 
 def check_new(new: Sequence[AccessControlEntry]) -> None:

@@ -27,13 +27,13 @@ def find_broker(brokers: Sequence[BrokerInfo], broker_id: int) -> BrokerInfo:
 
 def workers_among(brokers: Iterable[BrokerInfo]) -> dict[int, int]:
     """Returns the ids of all workers, each with the broker that has started it."""
-    return {each.broker_id: each.worker_of for each in brokers if each.worker_of is not None}
+    return {broker.broker_id: broker.worker_of for broker in brokers if broker.worker_of is not None}
 
 
 def unregister_with_workers(admin: Admin, broker_id: int, on_unregistered: Callable[[int], None]) -> None:
     """Removes a broker that will not come back, and its workers. Calls `on_unregistered` with the id of each."""
     workers = with_workers(broker_id, workers_among(admin.describe_cluster().brokers)) - {broker_id}
     # The broker comes last, so that the call can be repeated if the controller refuses to remove a worker.
-    for each in (*sorted(workers), broker_id):
-        admin.unregister_broker(each)
-        on_unregistered(each)
+    for leaving_id in (*sorted(workers), broker_id):
+        admin.unregister_broker(leaving_id)
+        on_unregistered(leaving_id)

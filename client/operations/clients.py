@@ -21,23 +21,25 @@ class ConnectedClient(NamedTuple):
 
     @property
     def brokers(self) -> list[int]:
-        return sorted({each.broker_id for each in self.connections})
+        return sorted({connection.broker_id for connection in self.connections})
 
     @property
     def age_ms(self) -> int:
         """That of the oldest connection."""
-        return max(each.age_ms for each in self.connections)
+        return max(connection.age_ms for connection in self.connections)
 
     @property
     def idle_ms(self) -> int | None:
         """The time since any of the connections was used. None if that is not known."""
-        known = [each.idle_ms for each in self.connections if each.idle_ms is not None]
+        known = [connection.idle_ms for connection in self.connections if connection.idle_ms is not None]
         return min(known) if len(known) == len(self.connections) else None
 
 
 def connected_clients(connections: Iterable[ConnectionInfo]) -> list[ConnectedClient]:
     """Returns the clients, sorted by their ids."""
     alike: dict[tuple[str, str, str, str, str], list[ConnectionInfo]] = {}
-    for each in connections:
-        alike.setdefault((each.client_id, each.software, each.user, each.host, each.listener), []).append(each)
+    for connection in connections:
+        alike.setdefault(
+            (connection.client_id, connection.software, connection.user, connection.host, connection.listener), []
+        ).append(connection)
     return [ConnectedClient(*names, tuple(alike[names])) for names in sorted(alike)]

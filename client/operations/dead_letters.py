@@ -80,7 +80,7 @@ class Selection:
     job_topics: set[str] = field(default_factory=set)
 
     def add(self, letter: DeadLetter) -> None:
-        """Call this in the order of each partition's offsets."""
+        """Adds a dead letter to the selection. Call this in the order of each partition's offsets."""
         record = letter.record
         earlier = self.offsets.get(record.partition)
         self.offsets[record.partition] = range(earlier.start if earlier else record.offset, record.offset + 1)
@@ -110,7 +110,9 @@ class DeadLetters:
         *,
         service_topic: str | None = None,
     ) -> None:
-        """`settings` are those of the clients. `on_poll` is called often while reading, and can raise to stop that.
+        """Finds the dead-letter topic of a queue or a service.
+
+        `settings` are those of the clients. `on_poll` is called often while reading, and can raise to stop that.
 
         For a service, `queue` is its consumer group, and `service_topic` is the `dead_letter_topic` of its `run`.
         """
@@ -149,8 +151,11 @@ class DeadLetters:
             partitions = partitions_of(consumer, [self.topic], ())
             firsts, ends = consumer.beginning_offsets(partitions), consumer.end_offsets(partitions)
             consumer.assign(partitions)
-            for each in partitions:
-                consumer.seek(each, min(ends[each], max(firsts[each], 0 if with_sent else sent_until.get(each, 0))))
+            for partition in partitions:
+                consumer.seek(
+                    partition,
+                    min(ends[partition], max(firsts[partition], 0 if with_sent else sent_until.get(partition, 0))),
+                )
             read_records(consumer, ends, pass_on, on_poll_end=self._on_poll)
 
     def send_back(
@@ -220,10 +225,10 @@ class DeadLetters:
     def discard(self, letters: Selection) -> None:
         """Deletes the letters that `plan_discard` has returned, and the older ones, which were sent back."""
         self._new_selection(letters)
-        self._admin.delete_records({(self.topic, number): each.stop for number, each in letters.offsets.items()})
+        self._admin.delete_records({(self.topic, number): offsets.stop for number, offsets in letters.offsets.items()})
 
     def _new_selection(self, earlier: Selection | None = None) -> Selection:
-        """Also checks that the offsets of an earlier one still mean the same records."""
+        """Returns an empty selection, and checks that the offsets of an earlier one still mean the same records."""
         (topic,) = self._admin.describe_topics([self.topic])
         if earlier is not None and earlier.topic_id != topic.topic_id:
             raise UnknownTopicIdError(f"the dead-letter topic of {self._queue} was replaced in the meantime")
@@ -231,7 +236,7 @@ class DeadLetters:
 
     def _sent_until(self) -> dict[TopicPartition, int]:
         committed = self._admin.list_consumer_group_offsets(PROGRESS_PREFIX + self._queue)
-        return {name: each.offset for name, each in committed.items()}
+        return {name: entry.offset for name, entry in committed.items()}
 
     def _input_partitions(self) -> set[TopicPartition]:
         if self._is_service:
@@ -271,9 +276,9 @@ def read_original(consumer: Consumer, origin: Origin) -> ConsumerRecord | None:
     consumer.assign([partition])
     consumer.resume(partition)
     consumer.seek(partition, origin.offset)
-    found: list[ConsumerRecord] = []
-    read_records(consumer, {partition: origin.offset + 1}, found.append, count_max=1)
-    return found[0] if found else None
+    records: list[ConsumerRecord] = []
+    read_records(consumer, {partition: origin.offset + 1}, records.append, count_max=1)
+    return records[0] if records else None
 
 
 def job_of(
@@ -288,7 +293,7 @@ def job_of(
     if TopicPartition(origin.topic, origin.partition) not in partitions:
         raise LostJobError(f"{origin}: the queue does not read this partition")
     if letter.has_copy and not from_source:
-        return record._replace(headers=[each for each in record.headers if not each[0].startswith(names.PREFIX)])
+        return record._replace(headers=[header for header in record.headers if not header[0].startswith(names.PREFIX)])
     original = originals(origin)
     if original is None:
         lacks = "the dead letter has no copy, and " if not letter.has_copy else ""
@@ -300,7 +305,10 @@ class Sender:
     """Writes jobs to the end of their partitions. The producer has the transactional id `PROGRESS_PREFIX` + group."""
 
     def __init__(self, producer: Producer | None, group_id: str, sent_until: Mapping[TopicPartition, int]) -> None:
-        """Read `sent_until` after `init_transactions`, which ends an earlier run. Without a producer, it counts."""
+        """Prepares to send jobs back.
+
+        Read `sent_until` after `init_transactions`, which ends an earlier run. Without a producer, it counts.
+        """
         self._producer = producer
         self._progress_group = PROGRESS_PREFIX + group_id
         self._sent_until = dict(sent_until)

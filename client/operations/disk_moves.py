@@ -49,7 +49,9 @@ def wait_for_disk_moves(admin: Admin, plan: DiskPlan) -> None:
     left = [(broker_id, name, normpath(path)) for broker_id, paths in plan.items() for name, path in paths.items()]
     while True:
         described = admin.describe_log_dirs()
-        folders = {(broker_id, each.path): each for broker_id, found in described.items() for each in found}
+        folders = {
+            (broker_id, log_dir.path): log_dir for broker_id, log_dirs in described.items() for log_dir in log_dirs
+        }
         waiting = []
         for broker_id, name, path in left:
             folder = folders.get((broker_id, path))

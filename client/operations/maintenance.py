@@ -35,12 +35,12 @@ def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
     :raises BrokerIdNotRegisteredError: there is no such broker
     """
     cluster = admin.describe_cluster()
-    nodes = {each.broker_id: each.node_id for each in cluster.brokers}
+    nodes = {broker.broker_id: broker.node_id for broker in cluster.brokers}
     if broker_id not in nodes:
         raise BrokerIdNotRegisteredError(f"there is no broker-{broker_id}")
     partitions = all_partitions(admin)
-    held = [each for each in partitions if nodes[broker_id] in map(nodes.get, each.isr)]
-    needed = _min_insync_replicas(admin, {each.topic for each in held})
+    held = [partition for partition in partitions if nodes[broker_id] in map(nodes.get, partition.isr)]
+    needed = _min_insync_replicas(admin, {partition.topic for partition in held})
     return [
         *_lost_majority(cluster.quorum, nodes[broker_id]),
         *_too_few_replicas(held, nodes, needed),
@@ -49,15 +49,15 @@ def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
 
 
 def _min_insync_replicas(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
-    names, found = sorted(topics), {}
+    names, minimums = sorted(topics), {}
     for first in range(0, len(names), _TOPICS_PER_REQUEST):
         some = [
             ConfigResource(ConfigResourceType.TOPIC, name, {_MIN_INSYNC_REPLICAS: None})
             for name in names[first : first + _TOPICS_PER_REQUEST]
         ]
         for resource, entries in admin.describe_configs(some).items():
-            found[resource.name] = int(entries[0].value)
-    return found
+            minimums[resource.name] = int(entries[0].value)
+    return minimums
 
 
 def _lost_majority(quorum: QuorumInfo | None, broker: int) -> Iterator[str]:
@@ -73,17 +73,20 @@ def _lost_majority(quorum: QuorumInfo | None, broker: int) -> Iterator[str]:
 def _too_few_replicas(
     held: Iterable[PartitionInfo], nodes: Mapping[int, int], needed: Mapping[str, int]
 ) -> Iterator[str]:
-    for each in held:
-        left = len({nodes.get(member, member) for member in each.isr}) - 1
-        wanted = min(needed[each.topic], len(each.replicas) - len(each.adding_replicas))
+    for info in held:
+        left = len({nodes.get(member, member) for member in info.isr}) - 1
+        wanted = min(needed[info.topic], len(info.replicas) - len(info.adding_replicas))
         if left < wanted:
-            yield f"{each.topic}-{each.partition} would have {left} in-sync replicas, and needs {wanted}"
+            yield f"{info.topic}-{info.partition} would have {left} in-sync replicas, and needs {wanted}"
 
 
 def _last_copies(
     partitions: Iterable[PartitionInfo], nodes: Mapping[int, int], node: int, reported: ProblemList
 ) -> Iterator[str]:
-    """A damaged replica stays in sync, so the size of the ISR does not tell how many intact copies there are."""
+    """Yields reasons not to stop a node that may hold the last intact copy of a partition.
+
+    A damaged replica stays in sync, so the size of the ISR does not tell how many intact copies there are.
+    """
     if reported.faults_left_out or any(nodes.get(broker) != node for broker in reported.unheard_brokers):
         yield "it is not known which other replicas are intact; see `klamm status`"
     damaged: dict[tuple[str | None, int | None], set[int | None]] = defaultdict(set)
@@ -96,8 +99,8 @@ def _last_copies(
             yield f"{subject_of(fault)} has committed records that its leader lacks"
     if any(broker is not None and nodes.get(broker) != node for broker in damaged.get((None, None), ())):
         yield "another broker has a damaged replica of a topic that you may not describe"
-    for each in partitions:
-        faulty = damaged.get((each.topic, each.partition))
-        others = {member for member in each.isr if nodes.get(member) != node}
-        if faulty and others and others <= faulty and node in map(nodes.get, each.replicas):
-            yield f"{each.topic}-{each.partition} would have only damaged replicas in sync; see `klamm status`"
+    for info in partitions:
+        faulty = damaged.get((info.topic, info.partition))
+        others = {member for member in info.isr if nodes.get(member) != node}
+        if faulty and others and others <= faulty and node in map(nodes.get, info.replicas):
+            yield f"{info.topic}-{info.partition} would have only damaged replicas in sync; see `klamm status`"

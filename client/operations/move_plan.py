@@ -32,7 +32,7 @@ class MovePlan:
 
     def with_moves_of(self, partitions: Iterable[PartitionInfo]) -> Self:
         """Adds the moves of these partitions that are under way, so that they are throttled and waited for too."""
-        moving = {name_of(each): target_of(each) for each in partitions if is_moving(each)}
+        moving = {name_of(partition): target_of(partition) for partition in partitions if is_moving(partition)}
         return replace(self, after=moving | self.after)
 
     def copied_bytes(self, partition: TopicPartition) -> int:
@@ -66,7 +66,7 @@ def plan_replicas(admin: Admin, scope: Scope | None, replicas: Sequence[int]) ->
     """
     cluster = _Snapshot(admin)
     chosen = select_partitions(cluster.partitions, scope)
-    after = {name_of(each): list(replicas) for each in chosen if not has_replicas(each, replicas)}
+    after = {name_of(partition): list(replicas) for partition in chosen if not has_replicas(partition, replicas)}
     return cluster.plan(after, cluster.running())
 
 
@@ -92,7 +92,7 @@ def plan_fill(admin: Admin, broker_id: int) -> MovePlan:
     cluster.check_running(broker_id)
     targets = cluster.running()
     # Replicas on brokers that are down stay there.
-    movable = [each for each in cluster.partitions if set(target_of(each)) <= targets.keys()]
+    movable = [partition for partition in cluster.partitions if set(target_of(partition)) <= targets.keys()]
     return cluster.spread(movable, targets, balance=False, onto=broker_id)
 
 
@@ -138,7 +138,9 @@ class _Snapshot:
         self.partitions = all_partitions(admin)
 
     def running(self, without: Set[int] = frozenset()) -> dict[int, BrokerInfo]:
-        return {each.broker_id: each for each in self.brokers if not each.fenced and each.broker_id not in without}
+        return {
+            broker.broker_id: broker for broker in self.brokers if not broker.fenced and broker.broker_id not in without
+        }
 
     def check_running(self, broker_id: int) -> None:
         if find_broker(self.brokers, broker_id).fenced:
@@ -148,7 +150,7 @@ class _Snapshot:
         return with_workers(find_broker(self.brokers, broker_id).broker_id, self.workers)
 
     def held_by(self, broker_ids: Set[int]) -> list[PartitionInfo]:
-        return [each for each in self.partitions if not broker_ids.isdisjoint(each.replicas)]
+        return [partition for partition in self.partitions if not broker_ids.isdisjoint(partition.replicas)]
 
     def spread(
         self,
@@ -172,7 +174,7 @@ class _Snapshot:
 
     def plan(self, after: Assignment, targets: Mapping[int, BrokerInfo]) -> MovePlan:
         """Asks for the sizes only now, after all checks: that takes long if a broker hangs."""
-        before = {name_of(each): each for each in self.partitions}
+        before = {name_of(partition): partition for partition in self.partitions}
         try:
             return MovePlan(before, after, _partition_sizes(self._admin), targets)
         except KafkaTimeoutError as error:
@@ -184,9 +186,9 @@ def _racks(brokers: Mapping[int, BrokerInfo]) -> dict[int, str | None]:
 
 
 def _partition_sizes(admin: Admin) -> dict[TopicPartition, int]:
-    """The size of a partition is that of its largest replica, because the others may still be copying."""
+    """Returns the size of each partition's largest replica, because the others may still be copying."""
     sizes: dict[TopicPartition, int] = {}
-    for folder in (each for folders in admin.describe_log_dirs().values() for each in folders):
+    for folder in (log_dir for folders in admin.describe_log_dirs().values() for log_dir in folders):
         for partition, size_bytes in folder.log_sizes.items():
             sizes[partition] = max(size_bytes, sizes.get(partition, 0))
     return sizes

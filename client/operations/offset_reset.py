@@ -89,10 +89,13 @@ def reset_offsets(
 def reset_start_offsets(
     admin: Admin, group_id: str, scope: Scope | None, reset: OffsetReset, *, execute: bool
 ) -> list[OffsetChange]:
-    """Like `reset_offsets`, for a share group. It forgets what has become of the records from the new offsets on."""
+    """Resets the start offsets of a share group, as `reset_offsets` does for a consumer group.
+
+    It forgets what has become of the records from the new offsets on.
+    """
     exists = _check_has_no_members(admin, group_id, is_share_group=True)
     known = admin.list_share_group_offsets(group_id) if exists else {}
-    starts = {name: each.start_offset for name, each in known.items() if each.start_offset is not None}
+    starts = {name: progress.start_offset for name, progress in known.items() if progress.start_offset is not None}
     partitions = sorted(known) if scope is None else _partitions_in(admin, scope)
     if not partitions:
         raise KafkaError(f"queue {group_id!r} reads no topic; choose topics with --topic")
@@ -105,20 +108,23 @@ def reset_start_offsets(
 def new_offsets(
     admin: Admin, partitions: Collection[TopicPartition], old: Mapping[TopicPartition, int], reset: OffsetReset
 ) -> dict[TopicPartition, int]:
-    """Sorted by partition.
+    """Returns the offsets that a reset leads to, sorted by partition.
 
     :raises UnknownTopicOrPartitionError: a partition does not exist, or has no leader
     """
     offsets = offsets_by_time(admin, partitions, reset.timestamps)
-    found = {name: reset.new_offset(name, old.get(name), each) for name, each in sorted(offsets.items())}
-    new = {name: offset for name, offset in found.items() if offset is not None}
+    targets = {name: reset.new_offset(name, old.get(name), by_time) for name, by_time in sorted(offsets.items())}
+    new = {name: offset for name, offset in targets.items() if offset is not None}
     if missing := [str(name) for name in partitions if name not in new]:
         raise UnknownTopicOrPartitionError(f"{', '.join(missing)}: the partition does not exist or has no leader")
     return new
 
 
 def check_type(group: GroupDescription, *, is_share_group: bool) -> None:
-    """:raises KafkaError: the group is for the other command, which the message names"""
+    """Checks that the group has the expected type.
+
+    :raises KafkaError: the group is for the other command, which the message names
+    """
     if group.state != DEAD and (group.type == SHARE) != is_share_group:
         command = "groups" if is_share_group else "queues"
         raise KafkaError(f"{group.group_id!r} is a {group.type} group; for these, use `klamm {command}`")

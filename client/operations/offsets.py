@@ -37,7 +37,7 @@ def offsets_by_time(
     if not partitions:
         return {}
     described = all_partitions(admin) if metadata is None else metadata
-    led = {name_of(each) for each in described if each.leader is not None}.intersection(partitions)
+    led = {name_of(partition) for partition in described if partition.leader is not None}.intersection(partitions)
     return _by_partition(timestamps, [admin.list_offsets(dict.fromkeys(led, at)) for at in timestamps])
 
 
@@ -54,8 +54,8 @@ async def offsets_by_time_within(
 def _by_partition(
     timestamps: Iterable[int], responses: Iterable[Mapping[TopicPartition, OffsetAndTimestamp | None]]
 ) -> dict[TopicPartition, OffsetsByTime]:
-    found: dict[TopicPartition, dict[int, int | None]] = {}
+    by_partition: dict[TopicPartition, dict[int, int | None]] = {}
     for timestamp, response in zip(timestamps, responses, strict=True):
         for partition, entry in response.items():
-            found.setdefault(partition, {})[timestamp] = None if entry is None else entry.offset
-    return {**found}
+            by_partition.setdefault(partition, {})[timestamp] = None if entry is None else entry.offset
+    return {**by_partition}

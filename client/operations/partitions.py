@@ -28,7 +28,7 @@ def name_of(partition: PartitionInfo) -> TopicPartition:
 
 
 def is_in_scope(partition: TopicPartition, scope: Scope | None) -> bool:
-    """True if the scope includes the partition. None includes all."""
+    """Returns True if the scope includes the partition. None includes all."""
     if scope is None:
         return True
     numbers = scope.get(partition.topic)

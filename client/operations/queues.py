@@ -35,16 +35,16 @@ class Backlog(NamedTuple):
 def backlog_of(partitions: Collection[ShareOffsets]) -> Backlog:
     """Sums up the partitions of a queue. Pure."""
     return Backlog(
-        lag=sum(each.lag or 0 for each in partitions),
-        waiting=sum(each.waiting for each in partitions),
-        in_work=sum(each.in_work for each in partitions),
-        paused=sum(each.paused for each in partitions),
-        archiving=sum(each.archiving for each in partitions),
-        attempts=tuple(map(sum, zip_longest(*(each.attempts for each in partitions), fillvalue=0))),
-        unknown=sum(each.lag is None for each in partitions),
-        problems=tuple(sorted({each.problem for each in partitions if each.problem})),
-        deleted=sum(each.deleted for each in partitions),
-        is_expiring=any(each.is_expiring for each in partitions),
+        lag=sum(partition.lag or 0 for partition in partitions),
+        waiting=sum(partition.waiting for partition in partitions),
+        in_work=sum(partition.in_work for partition in partitions),
+        paused=sum(partition.paused for partition in partitions),
+        archiving=sum(partition.archiving for partition in partitions),
+        attempts=tuple(map(sum, zip_longest(*(partition.attempts for partition in partitions), fillvalue=0))),
+        unknown=sum(partition.lag is None for partition in partitions),
+        problems=tuple(sorted({partition.problem for partition in partitions if partition.problem})),
+        deleted=sum(partition.deleted for partition in partitions),
+        is_expiring=any(partition.is_expiring for partition in partitions),
     )
 
 
@@ -54,7 +54,7 @@ def attempts_text(attempts: Iterable[int]) -> str | None:
 
 
 def group_resource(group_id: str) -> ConfigResource:
-    """For describing the settings of a group."""
+    """Returns the resource that holds the settings of a group."""
     return ConfigResource(ConfigResourceType.GROUP, group_id)
 
 

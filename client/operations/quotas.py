@@ -32,8 +32,8 @@ def entity_text(entity: Entity) -> str:
 
 def matching_quotas(quotas: Iterable[ClientQuota], parts: Entity) -> list[ClientQuota]:
     """Returns the quotas whose entity has all these parts, and perhaps another one, in the order of their names."""
-    found = (quota for quota in quotas if parts.items() <= quota.entity.items())
-    return sorted(found, key=lambda quota: entity_text(quota.entity))
+    matching = (quota for quota in quotas if parts.items() <= quota.entity.items())
+    return sorted(matching, key=lambda quota: entity_text(quota.entity))
 
 
 def parse_limit(key: str, text: str) -> float:

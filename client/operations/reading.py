@@ -35,7 +35,7 @@ def topic_pattern(expressions: Sequence[str]) -> re.Pattern[str]:
     :raises ValueError: one is not valid
     """
     try:
-        return re.compile("|".join(rf"(?:{re.compile(each).pattern})\Z" for each in expressions))
+        return re.compile("|".join(rf"(?:{re.compile(expression).pattern})\Z" for expression in expressions))
     except re.error as error:
         raise ValueError(f"{' '.join(expressions)!r} is not a valid regular expression: {error.msg}") from None
 
@@ -46,8 +46,8 @@ def matching_topics(admin: Admin, pattern: re.Pattern[str]) -> list[str]:
     :raises UnknownTopicOrPartitionError: there is none
     """
     names = (topic.name for topic in admin.describe_topics() if not topic.is_internal)
-    if found := sorted(filter(pattern.match, names)):
-        return found
+    if topics := sorted(filter(pattern.match, names)):
+        return topics
     raise UnknownTopicOrPartitionError("no topic matches; the expression must match the whole name, as in 'orders.*'")
 
 
@@ -56,7 +56,7 @@ def partitions_of(consumer: Consumer, topics: Sequence[str], numbers: Collection
 
     :raises KafkaError: a topic or a partition does not exist
     """
-    found = []
+    partitions = []
     for topic in dict.fromkeys(topics):
         known = consumer.partitions_for_topic(topic)
         if known is None:
@@ -64,8 +64,8 @@ def partitions_of(consumer: Consumer, topics: Sequence[str], numbers: Collection
             raise UnknownTopicOrPartitionError(f"topic {topic!r} does not exist{hint}")
         if missing := set(numbers) - known:
             raise KafkaError(f"topic {topic!r} has no partition {min(missing)}; its partitions are 0 to {max(known)}")
-        found += [TopicPartition(topic, number) for number in sorted(set(numbers) or known)]
-    return found
+        partitions += [TopicPartition(topic, number) for number in sorted(set(numbers) or known)]
+    return partitions
 
 
 def offsets_of_range(
@@ -81,13 +81,13 @@ def offsets_of_range(
         if position.timestamp == LATEST:
             return _before_last_records(consumer, -position.offset, firsts, ends)
         if position.timestamp is None:
-            found = dict.fromkeys(partitions, position.offset)
+            offsets = dict.fromkeys(partitions, position.offset)
         elif position.timestamp == EARLIEST:
-            found = {name: first + position.offset for name, first in firsts.items()}
+            offsets = {name: first + position.offset for name, first in firsts.items()}
         else:
             by_time = consumer.offsets_for_times(dict.fromkeys(partitions, position.timestamp))
-            found = {name: ends[name] if at is None else at.offset for name, at in by_time.items()}
-        return {name: max(firsts[name], min(offset, ends[name])) for name, offset in found.items()}
+            offsets = {name: ends[name] if at is None else at.offset for name, at in by_time.items()}
+        return {name: max(firsts[name], min(offset, ends[name])) for name, offset in offsets.items()}
 
     return offsets_at(wanted.start), None if wanted.end is None else offsets_at(wanted.end)
 
@@ -109,13 +109,15 @@ def _before_last_records(consumer: Consumer, count: int, firsts: Offsets, ends: 
 def _last_offsets(
     consumer: Consumer, starts: Offsets, ends: Offsets, counts: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, deque[int]]:
-    found = {name: deque[int](maxlen=counts[name]) for name in ends}
+    offsets = {name: deque[int](maxlen=counts[name]) for name in ends}
     consumer.assign(ends)
     for name in ends:
         consumer.seek(name, starts[name])
-    read_records(consumer, ends, lambda each: found[TopicPartition(each.topic, each.partition)].append(each.offset))
+    read_records(
+        consumer, ends, lambda record: offsets[TopicPartition(record.topic, record.partition)].append(record.offset)
+    )
     consumer.unsubscribe()
-    return found
+    return offsets
 
 
 def read_records(

@@ -125,7 +125,10 @@ class _Plan:
                 self._bytes[broker] += size_bytes
 
     def leave_other_brokers(self) -> None:
-        """:raises InvalidReplicationAssignmentError: a partition has more replicas than there are brokers"""
+        """Moves the replicas away from all brokers that are not among the targets.
+
+        :raises InvalidReplicationAssignmentError: a partition has more replicas than there are brokers
+        """
         node_count = len(set(map(self._node_of, self._racks)))
         for partition, replicas in self.replicas.items():
             if len(replicas) > node_count:
@@ -214,20 +217,20 @@ class _Plan:
         return True
 
     def _movable(self, broker: int, other: int) -> Iterator[TopicPartition]:
-        """The partitions whose replica may move from one broker to the other."""
+        """Yields the partitions whose replica may move from one broker to the other."""
         for partition, replicas in self.replicas.items():
             if broker in replicas and other not in replicas and self._may_take(other, replicas, replicas.index(broker)):
                 yield partition
 
     def _may_take(self, other: int, replicas: Sequence[int], position: int) -> bool:
-        """False if the partition would lose a rack, or have two replicas on one machine."""
+        """Returns False if the partition would lose a rack, or have two replicas on one machine."""
         if not self._is_apart(other, replicas, position):
             return False
         others = self._racks_of(replicas, position)
         return self._racks[other] not in others or self._racks[replicas[position]] in others
 
     def _is_apart(self, broker: int, replicas: Sequence[int], position: int) -> bool:
-        """True if the broker shares its machine with none of the other replicas."""
+        """Returns True if the broker shares its machine with none of the other replicas."""
         node_id = self._node_of(broker)
         return all(self._node_of(other) != node_id for at, other in enumerate(replicas) if at != position)
 
@@ -235,7 +238,7 @@ class _Plan:
         return self._workers.get(broker, broker)
 
     def balance_leaders(self) -> None:
-        """Only changes the order of replicas, which copies nothing."""
+        """Spreads the preferred leaders evenly. This only changes the order of replicas, which copies nothing."""
         for _ in range(_PASSES_MAX):
             changed = False
             for replicas in self.replicas.values():
@@ -283,10 +286,10 @@ def target_of(partition: PartitionInfo) -> list[int]:
 
 
 def is_moving(partition: PartitionInfo) -> bool:
-    """True if replicas of the partition are being added or removed."""
+    """Returns True if replicas of the partition are being added or removed."""
     return bool(partition.adding_replicas or partition.removing_replicas)
 
 
 def has_replicas(partition: PartitionInfo, replicas: Sequence[int]) -> bool:
-    """True if the partition has exactly these replicas, in this order, and is not moving."""
+    """Returns True if the partition has exactly these replicas, in this order, and is not moving."""
     return list(partition.replicas) == list(replicas) and not is_moving(partition)

@@ -103,10 +103,10 @@ def _document(line: bytes) -> dict[str, Any]:
 
 
 def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
         raise ValueError("it has a field twice")
-    return found
+    return fields
 
 
 def _content(document: dict[str, Any], name: str, encode: Encode | None, always: bool) -> bytes | None:
@@ -141,17 +141,17 @@ def _from_base64(text: Any, name: str) -> bytes:
 
 
 def _headers(entries: object) -> tuple[tuple[str, bytes | None], ...]:
-    found: list[tuple[str, bytes | None]] = []
+    headers: list[tuple[str, bytes | None]] = []
     for entry in entries if isinstance(entries, list) else [] if entries is None else [None]:
         match entry:
             case [str(name), {"base64": text, **others}] if not others:
-                found.append((name, _from_base64(text, "value of a header")))
+                headers.append((name, _from_base64(text, "value of a header")))
             case [str(name), value]:
-                found.append((name, _from_text(value, "value of a header")))
+                headers.append((name, _from_text(value, "value of a header")))
             case _:
                 raise ValueError('the headers must be a list of pairs, such as [["trace", "a1"]]')
         _from_text(name, "name of a header")
-    return tuple(found)
+    return tuple(headers)
 
 
 def _number(document: dict[str, Any], name: str, allowed: range) -> int | None:

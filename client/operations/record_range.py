@@ -70,11 +70,11 @@ def parse_time_range(text: str, now_ms: int) -> RecordRange:
     for first, last in halves:
         with suppress(ValueError):
             start = START if last and not first else Position(parse_time_ms(first, now_ms))
-            found = RecordRange(start, _end_time(last, start, now_ms) if last else None)
+            record_range = RecordRange(start, _end_time(last, start, now_ms) if last else None)
             break
     else:
         raise ValueError(f"{_no_time(text)}; or a range such as -2h:-1h")
-    return _checked(found, text)
+    return _checked(record_range, text)
 
 
 def parse_time_ms(text: str, now_ms: int) -> int:
@@ -100,8 +100,8 @@ def _no_time(text: str) -> str:
 
 
 def _position(text: str) -> Position | None:
-    if found := _NUMBER.fullmatch(text):
-        return Position({"": None, "+": EARLIEST, "-": LATEST}[found[1]], int(text))
+    if match := _NUMBER.fullmatch(text):
+        return Position({"": None, "+": EARLIEST, "-": LATEST}[match[1]], int(text))
     return _NAMES.get(text)
 
 
@@ -114,8 +114,8 @@ def _end_time(text: str, start: Position, now_ms: int) -> Position:
     return Position(parse_time_ms(text, now_ms))
 
 
-def _checked(found: RecordRange, text: str) -> RecordRange:
-    start, end = found
+def _checked(record_range: RecordRange, text: str) -> RecordRange:
+    start, end = record_range
     if end is not None and (start.timestamp == end.timestamp or (start.is_time and end.is_time)) and end < start:
         raise ValueError(f"{text!r} ends before it starts")
-    return found
+    return record_range

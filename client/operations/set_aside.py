@@ -48,12 +48,12 @@ def find_set_aside(entries: Sequence[SetAsideInfo], name: str) -> SetAsideInfo:
 
     :raises ResourceNotFoundError: there is not exactly one
     """
-    found = [each for each in entries if name in (name_of(each), f"{each.broker_id}:{each.id}")]
-    if len(found) != 1:
+    matching = [entry for entry in entries if name in (name_of(entry), f"{entry.broker_id}:{entry.id}")]
+    if len(matching) != 1:
         raise ResourceNotFoundError(
             f"no running broker has set records aside under the name {name!r}. To see the names: klamm set-aside list"
         )
-    return found[0]
+    return matching[0]
 
 
 def set_aside_records(
@@ -95,7 +95,8 @@ def set_aside_records(
                     checksum=None,
                     serialized_key_size=-1 if key is None else len(key),
                     serialized_value_size=-1 if value is None else len(value),
-                    serialized_header_size=sum(len(name.encode()) + len(each or b"") for name, each in headers) or -1,
+                    serialized_header_size=sum(len(name.encode()) + len(content or b"") for name, content in headers)
+                    or -1,
                 )
 
 
@@ -126,7 +127,7 @@ def copy_to_topic(admin: Admin, producer: Producer, entry: SetAsideInfo, topic: 
 
 
 def _uncommitted_batches(admin: Admin, entry: SetAsideInfo) -> set[int]:
-    """The base offsets of the batches of transactions whose commit marker is not among the records."""
+    """Returns the base offsets of the batches of transactions whose commit marker is not among the records."""
     undecided: dict[int, list[int]] = {}
     aborted: set[int] = set()
     for header, batch in _batches(admin, entry, ExportCounts()):
@@ -156,7 +157,7 @@ def _batches(admin: Admin, entry: SetAsideInfo, counts: ExportCounts) -> Iterato
 def _intact_batches(
     data: bytes, read: Callable[[int], bytes], base_offset: int, counts: ExportCounts
 ) -> Iterator[tuple[RecordBatchHeader, bytes]]:
-    """The batches of one segment file that pass their checks. `data` is its beginning; `read` gets more."""
+    """Yields the batches of one segment file that pass their checks. `data` is its beginning; `read` gets more."""
     at, position, is_at_end = 0, len(data), not data
     while at < len(data) or not is_at_end:
         header = parse_header(data, at) if len(data) - at >= HEADER_SIZE else None

@@ -52,7 +52,10 @@ def throttled(
 
 
 def _settings(plan: MovePlan, broker_ids: list[int], bytes_per_second: int) -> _Settings:
-    """The rates of the brokers come first: without them, the lists of the topics have no effect."""
+    """Returns the settings that throttle a plan.
+
+    The rates of the brokers come first: without them, the lists of the topics have no effect.
+    """
     leaders, followers = _throttled_replicas(plan)
     rates = {f"{side}.replication.throttled.rate": str(bytes_per_second) for side in ("leader", "follower")}
     of_topics = [
@@ -78,7 +81,10 @@ def _alter(admin: Admin, settings: _Settings) -> None:
 
 def _remove(admin: Admin, settings: _Settings, on_retry: Callable[[KafkaError], None]) -> None:
     deletions = [
-        [ConfigResource(each.resource_type, each.name, dict.fromkeys(each.configs)) for each in resources]
+        [
+            ConfigResource(resource.resource_type, resource.name, dict.fromkeys(resource.configs))
+            for resource in resources
+        ]
         for resources in settings
     ]
     for attempt in range(1, _ATTEMPTS_MAX + 1):

@@ -10,7 +10,7 @@ from ..structs import OpenTransaction, TransactionDescription
 
 
 def is_ending(owner: TransactionDescription) -> bool:
-    """True if the transaction is committed or aborted, and not all of its partitions know."""
+    """Returns True if the transaction is committed or aborted, and not all of its partitions know."""
     return owner.state.startswith("Prepare")
 
 
@@ -24,17 +24,24 @@ def state_of(entry: OpenTransaction) -> str:
 
 
 def records_waiting(entry: OpenTransaction) -> int:
-    """How many offsets of the partition consumers with read_committed cannot read because of this transaction."""
+    """Returns how many offsets of the partition consumers with read_committed cannot read because of this transaction."""
     return max(0, entry.high_watermark - entry.start_offset)
 
 
-def hanging_transaction(found: Iterable[OpenTransaction], where: TopicPartition, producer_id: int) -> OpenTransaction:
+def hanging_transaction(
+    transactions: Iterable[OpenTransaction], where: TopicPartition, producer_id: int
+) -> OpenTransaction:
     """Returns the producer's transaction in a partition.
 
     :raises KafkaError: it has none there that is known to hang
     """
     entry = next(
-        (each for each in found if (each.topic_partition, each.producer.producer_id) == (where, producer_id)), None
+        (
+            entry
+            for entry in transactions
+            if (entry.topic_partition, entry.producer.producer_id) == (where, producer_id)
+        ),
+        None,
     )
     if entry is None:
         raise KafkaError(f"producer {producer_id} has no open transaction in {where}")

@@ -57,10 +57,10 @@ def plan_trim(admin: Admin, topic: str, partitions: Set[int], before: Position) 
     target = OffsetReset(offset=before.offset) if before.timestamp is None else OffsetReset(timestamp=before.timestamp)
     names = sorted(map(name_of, described))
     # The end is looked up before the time: if no record is that new, all that were there before are older.
-    found = offsets_by_time(admin, names, sorted(target.timestamps), described)
+    by_partition = offsets_by_time(admin, names, sorted(target.timestamps), described)
     plan = []
     for name in names:
-        offsets = found.get(name, {})
+        offsets = by_partition.get(name, {})
         start, end, new_start = offsets.get(EARLIEST), offsets.get(LATEST), target.new_offset(name, None, offsets)
         if start is None or end is None or new_start is None:
             raise LeaderNotAvailableError(f"{name} has no leader, so nothing was deleted; `klamm status` says why")
@@ -76,7 +76,8 @@ def plan_trim(admin: Admin, topic: str, partitions: Set[int], before: Position) 
 def check_trimmable(admin: Admin, topic: str) -> None:
     """Raises the error that the brokers would respond with, so that a dry run shows it too.
 
-    :raises InvalidTopicError, PolicyViolationError: the topic is internal, or its `cleanup.policy` is only `compact`
+    :raises InvalidTopicError: the topic is internal
+    :raises PolicyViolationError: its `cleanup.policy` is only `compact`
     """
     from ..admin.records import REASONS  # here, because it imports grpc, and `--help` must stay quick
 
@@ -91,7 +92,7 @@ def _is_only_compacted(admin: Admin, topic: str) -> bool:
         (entries,) = admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]).values()
     except TopicAuthorizationFailedError:
         return False  # a user may delete records without the right to read settings; the brokers then decide
-    policy = next(each.value for each in entries if each.name == "cleanup.policy")
+    policy = next(entry.value for entry in entries if entry.name == "cleanup.policy")
     return "compact" in policy and "delete" not in policy
 
 
@@ -101,10 +102,10 @@ def trim(admin: Admin, plan: Sequence[Trim]) -> None:
     :raises UnknownTopicIdError: another topic has taken the name, perhaps while the user was being asked
     :raises KafkaError: as `Admin.delete_records`
     """
-    topic_ids = {each.topic: each.topic_id for each in plan}
+    topic_ids = {step.topic: step.topic_id for step in plan}
     for topic in admin.describe_topics(list(topic_ids)):
         if topic.topic_id != topic_ids.get(topic.name, topic.topic_id):
             raise UnknownTopicIdError(f"topic {topic.name} was created again in the meantime, so nothing was deleted")
     admin.delete_records(
-        {TopicPartition(each.topic, each.partition): each.new_start_offset for each in plan if each.offset_count}
+        {TopicPartition(step.topic, step.partition): step.new_start_offset for step in plan if step.offset_count}
     )

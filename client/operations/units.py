@@ -69,10 +69,10 @@ def parse_iso_duration_ms(text: str) -> int:
 
     :raises ValueError: it has another form
     """
-    found = _ISO_DURATION.fullmatch(text.replace(",", "."))
-    if found is None or not any(found.groups()):
+    match = _ISO_DURATION.fullmatch(text.replace(",", "."))
+    if match is None or not any(match.groups()):
         raise ValueError(f"{text!r} must be a duration such as PT1H30M")
-    parts = zip(found.groups(), (7 * 86_400, 86_400, 3600, 60, 1), strict=True)
+    parts = zip(match.groups(), (7 * 86_400, 86_400, 3600, 60, 1), strict=True)
     return int(sum(float(part) * unit_s for part, unit_s in parts if part) * 1000)
 
 
@@ -81,10 +81,10 @@ def parse_size_bytes(text: str) -> int:
 
     :raises ValueError: it has another form
     """
-    found = re.fullmatch(rf"({_NUMBER}) ?([a-z]*)", text.lower())
-    if found is None or found[2] not in _SIZE_UNITS:
+    match = re.fullmatch(rf"({_NUMBER}) ?([a-z]*)", text.lower())
+    if match is None or match[2] not in _SIZE_UNITS:
         raise ValueError(f"{text!r} must be a size such as 512kB, 100MB or 1GiB")
-    return int(Fraction(found[1]) * _SIZE_UNITS[found[2]])
+    return int(Fraction(match[1]) * _SIZE_UNITS[match[2]])
 
 
 def plain_value(name: str, value: str) -> str:
@@ -135,7 +135,7 @@ def shown_value(name: str, value: str | None) -> str | None:
 
 
 def duration_text(duration_ms: int) -> str:
-    """A duration in the largest unit that is exact, such as "7 days", "90 minutes" or "1500 ms"."""
+    """Formats a duration in the largest unit that is exact, such as "7 days", "90 minutes" or "1500 ms"."""
     for unit, size in _DURATIONS_MS.items():
         if duration_ms and duration_ms % size == 0:
             return f"{duration_ms // size} {unit}{'' if duration_ms == size else 's'}"
@@ -143,14 +143,14 @@ def duration_text(duration_ms: int) -> str:
 
 
 def size_text(size_bytes: int) -> str:
-    """A size with up to three digits, such as 12.3 MB."""
+    """Formats a size with up to three digits, such as 12.3 MB."""
     power = min(4, max(0, (len(str(size_bytes)) - 1) // 3))
     number = size_bytes / 1000**power
     return f"{number:.0f} B" if not power else f"{number:.{2 - min(2, len(str(int(number))) - 1)}f} {' kMGT'[power]}B"
 
 
 def timestamp_text(timestamp_ms: int) -> str:
-    """The time of a record, such as 2026-01-31T12:00:00.000+00:00, or its number if no calendar has it."""
+    """Formats the time of a record as 2026-01-31T12:00:00.000+00:00, or as a number if no calendar has it."""
     try:
         return datetime.fromtimestamp(timestamp_ms / 1000, UTC).isoformat(timespec="milliseconds")
     except (ValueError, OverflowError, OSError):  # producers can say any time, for example one in microseconds

@@ -99,7 +99,7 @@ class Accumulator:
         self.memory_bytes_max = 0
 
     def forget_after_fork(self, lock: Any) -> None:
-        """Called in a child process, because another thread of the parent may have held the lock."""
+        """Replaces the lock in a child process, because another thread of the parent may have held it."""
         self.lock = lock
         self.memory_bytes_max = self.limit_bytes = 0
 
@@ -178,7 +178,7 @@ class Accumulator:
             self.active[queue.topic_partition] = queue
 
     def release(self, queue: PartitionQueue, batch: ProducerBatch) -> None:
-        """The batch is finished or was split, so its memory is free."""
+        """Frees the memory of a batch that is finished or was split."""
         self.used_bytes -= batch.size_bytes
         if queue.is_empty:
             self.active.pop(queue.topic_partition, None)

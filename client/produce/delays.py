@@ -26,7 +26,7 @@ class DelayLog:
         self._logged: set[str] = set()
 
     def look(self, queues: Iterable[PartitionQueue], now_ms: int) -> None:
-        """`queues` are those with unfinished batches. Needs the lock of the accumulator."""
+        """Logs any new reason why the unfinished batches of these queues wait. Needs the lock of the accumulator."""
         if not logger.isEnabledFor(logging.INFO):
             return
         delayed: dict[str, PartitionQueue] = {}

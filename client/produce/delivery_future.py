@@ -343,8 +343,9 @@ def _guarded(callback: Callable[..., Any], *args: Any, **kwargs: Any) -> bool:
 
 
 def _end_program(error: SystemExit | KeyboardInterrupt) -> None:
-    """sys.exit() and Ctrl-C must end the program from the user's own thread, but others may wait for the same
-    result.
+    """Raises the error now, or on an event loop after the current callback.
+
+    sys.exit() and Ctrl-C must end the program from the user's own thread, but others may wait for the same result.
     """
     running = _running_loop()
     if running is None:

@@ -21,7 +21,7 @@ _PAUSE_S: Final = 0.1
 def to_inbox(
     topic: str, headers: Headers | None, partition: int | None, delay: float | timedelta | None, at: datetime | None
 ) -> tuple[str, Headers, int]:
-    """The topic, the headers and the partition to send with.
+    """Returns the topic, the headers and the partition to send with.
 
     :raises KafkaError: the arguments are not valid
     """
@@ -37,12 +37,15 @@ def to_inbox(
         delay_seconds(max(0.0, due_s - now_s))
     else:
         raise IllegalArgumentError(f"at must be a datetime with a time zone; it is {at!r}")
-    kept = [each for each in headers or () if not isinstance(each, tuple) or each[:1] != (DELIVER_AFTER,)]
+    kept = [header for header in headers or () if not isinstance(header, tuple) or header[:1] != (DELIVER_AFTER,)]
     return topic + INBOX_SUFFIX, [*kept, (DELIVER_AFTER, b"%d" % math.ceil(due_s * 1000))], 0
 
 
 def knows_inbox(cluster: ClusterClient, inbox: str) -> bool:
-    """False also for an ordinary topic with that name, whose records nobody would deliver."""
+    """Returns True if the cached metadata have the inbox.
+
+    An ordinary topic with that name does not count, because nobody would deliver its records.
+    """
     known = cluster.cache.topic(inbox)
     return known is not None and known.delays_for is not None
 

@@ -109,7 +109,7 @@ class PartitionQueue:
         self.leader_epoch = leader_epoch
 
     def may_send(self, now_ms: int, leader_epoch: int | None = None) -> bool:
-        """True if the state of the partition allows sending its oldest waiting batch.
+        """Returns True if the state of the partition allows sending its oldest waiting batch.
 
         `leader_epoch` is the epoch to send with; None means the same as before.
         """
@@ -163,7 +163,7 @@ class PartitionQueue:
         return batch
 
     def acked(self, batch: ProducerBatch, now_ms: int) -> None:
-        """The batch was written."""
+        """Removes a batch that was written."""
         self.in_flight.remove(batch)
         self.retry_at_ms = 0
         self._known_producer_id = batch.producer_id
@@ -179,8 +179,9 @@ class PartitionQueue:
             self._gap_after = None  # a later batch was accepted, so the lost one was written, too
 
     def is_written(self, batch: ProducerBatch) -> bool:
-        """True if the batch has no response, but a later one of its epoch was acknowledged. Leaders never skip a
-        batch.
+        """Returns True if the batch has no response, but a later one of its epoch was acknowledged.
+
+        Leaders never skip a batch.
         """
         return (
             batch.place < self._acked_place
@@ -193,8 +194,9 @@ class PartitionQueue:
         self._remove(batch)
 
     def retry(self, batch: ProducerBatch, *, outcome_known: bool, retry_at_ms: int) -> None:
-        """The batch will be sent again, at its old place. `outcome_known` means that it was certainly not appended this
-        time.
+        """Puts a batch back at its old place, to be sent again.
+
+        `outcome_known` means that it was certainly not appended this time.
         """
         self.in_flight.remove(batch)
         if not outcome_known:
@@ -207,7 +209,9 @@ class PartitionQueue:
         self.retry_at_ms = retry_at_ms
 
     def out_of_order(self, batch: ProducerBatch, retry_at_ms: int) -> bool:
-        """The leader reports that the batch does not follow the batches in its log. The batch was not appended.
+        """Handles the leader's report that the batch does not follow the batches in its log.
+
+        The batch was not appended.
 
         If an earlier batch is unfinished, that is the reason, and it is sent first. Otherwise, the log has lost
         acknowledged batches (acks=1, or an unclean election), and the rest starts in a new epoch. Returns False if that
@@ -225,17 +229,17 @@ class PartitionQueue:
         return True
 
     def failed(self, batch: ProducerBatch) -> None:
-        """The batch has failed. If it had a sequence number, this leaves a gap."""
+        """Removes a batch that has failed. If it had a sequence number, this leaves a gap."""
         self._remove(batch)
         if batch.base_sequence >= 0:
             self._gap_after = batch.serial if self._gap_after is None else max(batch.serial, self._gap_after)
 
     def is_oldest(self, batch: ProducerBatch) -> bool:
-        """True if no earlier batch is unfinished."""
+        """Returns True if no earlier batch is unfinished."""
         return self._oldest() is batch
 
     def producer_id_lost(self) -> None:
-        """The broker has fenced the producer id in this partition, so the following batches need a new one."""
+        """Drops the producer id that the broker has fenced in this partition, so that later batches get a new one."""
         if self.producer_id >= 0:
             self._spent_producer_id = self.producer_id
         self.producer_id = -1
@@ -268,9 +272,9 @@ class PartitionQueue:
 
     def expired(self, created_before_ms: int) -> list[ProducerBatch]:
         """Returns the unacknowledged batches that were created before this time, oldest first."""
-        found = [batch for batch in self.in_flight if batch.created_ms < created_before_ms]
-        found += [batch for batch in self.waiting if batch.created_ms < created_before_ms]
-        return found
+        batches = [batch for batch in self.in_flight if batch.created_ms < created_before_ms]
+        batches += [batch for batch in self.waiting if batch.created_ms < created_before_ms]
+        return batches
 
     def _remove(self, batch: ProducerBatch) -> None:
         (self.in_flight if batch in self.in_flight else self.waiting).remove(batch)

@@ -22,7 +22,7 @@ _PIECE_BYTES: Final = 1024 * 1024
 def produce_messages(
     request: ProduceRequest, partitions: Sequence[tuple[PartitionProduceRequest, bytes | bytearray]]
 ) -> Sequence[bytes]:
-    """Like `produce_message`, but a large batch that is alone in its request takes several messages."""
+    """Encodes a request like `produce_message`, but in several messages if it holds a single large batch."""
     if len(partitions) != 1 or len(partitions[0][1]) <= USUAL_BATCH_BYTES_MAX:
         return (produce_message(request, partitions),)
     [(partition, records)] = partitions

@@ -116,7 +116,7 @@ class ProduceStream:
         return self._login_began_ms if oldest is None else oldest
 
     def is_ready(self, address: BrokerAddress) -> bool:
-        """Whether `send` may be called. If not, `on_writable` or `on_broken` says when to ask again."""
+        """Returns whether `send` may be called. If not, `on_writable` or `on_broken` says when to ask again."""
         if self._writing or self._login_began_ms is not None:
             return False
         if self._call is not None:
@@ -131,7 +131,7 @@ class ProduceStream:
         return False
 
     def has_sent_by(self, now_ms: int) -> bool:
-        """True if a request that was sent up to this time has no response."""
+        """Returns True if a request that was sent up to this time has no response."""
         oldest = self.oldest_sent_at_ms
         return oldest is not None and oldest <= now_ms
 
@@ -225,7 +225,10 @@ class ProduceStream:
         await self._write(call, [message for sent in self._requests.values() for message in sent.messages])
 
     async def _accepted_call(self, address: BrokerAddress) -> Any:
-        """:raises KafkaError: the broker refuses the login, or cannot be reached"""
+        """Opens a stream, and returns it when the broker has accepted it.
+
+        :raises KafkaError: the broker refuses the login, or cannot be reached
+        """
         # Unlike a stream, a single call logs in if that is due, and again if it is refused.
         await single_call(self._channels.stub(address).GetMetadata, MetadataRequest(), _LOGIN_MS_MAX)
         call = self._open(address)

@@ -90,19 +90,19 @@ class ProducerBatch:
         return bool(self.unknown_epochs - {self.leader_epoch})
 
     def succeed(self, base_offset: int, log_append_time_ms: int) -> None:
-        """The batch was written. `base_offset` is -1 if it is unknown."""
+        """Marks the batch as written. `base_offset` is -1 if it is unknown."""
         self.base_offset = base_offset
         self.log_append_time_ms = log_append_time_ms
         self._finish()
 
     def fail(self, error: KafkaError) -> None:
-        """The batch has failed and will not be tried again."""
+        """Marks the batch as failed. It will not be tried again."""
         if not self.done:
             self.error = error
             self._finish()
 
     def split_into(self, parts: list[tuple[int, ProducerBatch]]) -> None:
-        """The records are now in smaller batches. Listeners must look there."""
+        """Finishes a batch whose records are now in smaller batches. Listeners must look there."""
         self.parts = parts
         self._finish()
 

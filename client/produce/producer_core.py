@@ -230,7 +230,10 @@ class ProducerCore:
         return None
 
     def check_accepts(self) -> None:
-        """:raises KafkaError: no records are accepted, because the producer is closed or no transaction is open"""
+        """Checks that the producer accepts records.
+
+        :raises KafkaError: no records are accepted, because the producer is closed or no transaction is open
+        """
         if self.refuses:
             raise self._refusal()
 
@@ -262,7 +265,7 @@ class ProducerCore:
             return sum(batch.record_count for batch in self._accumulator.unfinished())
 
     def knows(self, topic: str) -> bool:
-        """True if a record for the topic can be appended without asking a broker."""
+        """Returns True if a record for the topic can be appended without asking a broker."""
         return self.cluster.cache.topic(topic) is not None
 
     def partitions_for(self, topic: str) -> set[int] | None:
@@ -281,7 +284,9 @@ class ProducerCore:
         return chain.from_iterable(map(_until_done, unfinished))
 
     def end_flush(self, flush: Flush) -> None:
-        """Must also be called if `begin_flush` was interrupted. If this call is interrupted, the flush ends when its
+        """Ends a flush.
+
+        It must also be called if `begin_flush` was interrupted. If this call is interrupted, the flush ends when its
         object is released.
         """
         self._alone(partial(self._accumulator.flushes.discard, flush))
@@ -315,7 +320,10 @@ class ProducerCore:
             return work()
 
     def _refuse_to_nest(self) -> None:
-        """:raises IllegalStateError: this thread already has the lock, because a signal handler interrupted it"""
+        """Checks that this thread is not already inside the producer.
+
+        :raises IllegalStateError: this thread already has the lock, because a signal handler interrupted it
+        """
         if is_mine(self._accumulator.lock):
             raise IllegalStateError(INTERRUPTED)
 
@@ -441,8 +449,9 @@ class ProducerCore:
         )
 
     def forget_after_fork(self) -> None:
-        """Called in a child process: the thread of the event loop exists only in the parent, and any thread may have
-        held the lock.
+        """Marks the producer as closed in a child process.
+
+        The thread of the event loop exists only in the parent, and any thread may have held the lock.
         """
         self.closed = self.refuses = self.ends = True
         self._accumulator.forget_after_fork(threading.RLock())
@@ -460,7 +469,7 @@ class ProducerCore:
             self.end_flush(flush)
 
     async def answered(self) -> None:
-        """With acks=0: returns when the brokers have read everything that was sent."""
+        """Waits until the brokers have read everything that was sent with acks=0."""
         if self.config.acks == 0:
             await self._sender.answered()
 
@@ -473,7 +482,10 @@ class ProducerCore:
         self._accumulator.close()
 
     def _accept(self, accepts: bool) -> None:
-        """A transaction begins or ends. In between, `try_send` finds no memory, and then the reason."""
+        """Starts or stops accepting records, as a transaction begins or ends.
+
+        In between, `try_send` finds no memory, and then the reason.
+        """
         with self._accumulator.lock, self._accumulator.busy:
             if not self.ends:
                 self.refuses = not accepts

@@ -39,13 +39,13 @@ class ProducerSession:
         self._running: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """The producer has got a producer id. Ends an earlier call."""
+        """Starts the session, once the producer has a producer id. Ends an earlier call."""
         if self._running is not None:
             self._running.cancel()
         self._running = asyncio.get_running_loop().create_task(self._run(), name="producer-session")
 
     async def close(self) -> None:
-        """If a transaction is open, the coordinator aborts it soon."""
+        """Ends the session. If a transaction is open, the coordinator aborts it soon."""
         # The traceback of the cancelled task would keep the call alive, and with it the socket.
         running, self._running = self._running, None
         await end_tasks(running)

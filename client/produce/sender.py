@@ -126,7 +126,10 @@ class Sender:
         self._loop.call_soon_threadsafe(self.wake_here)
 
     def wake_here(self) -> None:
-        """Like `wake`, but called on the event loop. Several calls in one iteration have the effect of one."""
+        """Wakes the sender.
+
+        Unlike `wake`, it must be called on the event loop. Several calls in one iteration have the effect of one.
+        """
         if not self._pump_due and not self.closed:
             self._pump_due = True
             partitions = len(self._accumulator.active)
@@ -155,7 +158,7 @@ class Sender:
         self._on_release()
 
     def drop(self, error: KafkaError) -> None:
-        """Everything unfinished fails with `error`, because its transaction is aborted. Late responses are ignored.
+        """Fails all unfinished batches with `error`, because their transaction is aborted. Late responses are ignored.
 
         These records are not reported one by one: the program has asked for the abort, or its commit will fail.
         """
@@ -329,9 +332,10 @@ class Sender:
         return leader.broker_id != queue.sent_to or self._topic_id(queue) != queue.topic_id
 
     def _take_back(self, queue: PartitionQueue) -> None:
-        """The partition has another leader, or the topic was created again. The batches in flight are sent to the new
-        leader, in order and with the same sequence numbers. Those that have no retries left fail, because a leader that
-        hangs will never respond.
+        """Takes back the batches of a partition that has another leader, or whose topic was created again.
+
+        The batches in flight are sent to the new leader, in order and with the same sequence numbers. Those that have
+        no retries left fail, because a leader that hangs will never respond.
         """
         logger.info("leader_moved partition=%s from=%d", queue.topic_partition, queue.sent_to)
         for batch in list(queue.in_flight):
@@ -470,7 +474,7 @@ class Sender:
         self._on_release()
 
     def _split(self, queue: PartitionQueue, batch: ProducerBatch) -> None:
-        """The topic accepts only smaller batches, so the records are split into two."""
+        """Splits a batch into two, because the topic accepts only smaller ones."""
         parts = split_batch(batch)
         logger.info("batch_split partition=%s records=%d", queue.topic_partition, batch.record_count)
         queue.replace(batch, [part for _, part in parts], in_transaction=self._transactions is not None)

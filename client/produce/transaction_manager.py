@@ -88,8 +88,10 @@ class TransactionManager:
         flush: Callable[[], Awaitable[None]],
         drop: Callable[[KafkaError], None],
     ) -> None:
-        """`accept` says whether the producer accepts records, `flush` waits until all of them are written or have
-        failed, and `drop` makes the unfinished ones fail.
+        """Creates a manager that has no producer id yet.
+
+        `accept` says whether the producer accepts records, `flush` waits until all of them are written or have failed,
+        and `drop` makes the unfinished ones fail.
         """
         assert config.transactional_id is not None
         self.transactional_id = config.transactional_id
@@ -149,12 +151,12 @@ class TransactionManager:
         return self._error
 
     def sends(self) -> tuple[int, int]:
-        """A batch is about to be sent. Returns its producer id and epoch."""
+        """Notes that a batch is about to be sent. Returns its producer id and epoch."""
         self._reached_brokers = True
         return self.producer_id, self.producer_epoch
 
     def failed(self, error: KafkaError) -> None:
-        """A record of the transaction was not written, or may not have been."""
+        """Notes that a record of the transaction was not written, or may not have been."""
         if self._error is None and self.state in (State.OPEN, State.COMMITTING):
             if isinstance(error, _ENDED):
                 error = self._ended_error()
@@ -164,13 +166,14 @@ class TransactionManager:
             asyncio.get_running_loop().call_soon(self._drop_the_rest, self.producer_epoch, error)
 
     def give_up(self, error: KafkaError) -> KafkaError:
-        """The open transaction must not be committed. Returns the error to raise, whose cause says why."""
+        """Prevents the commit of the open transaction. Returns the error to raise, whose cause says why."""
         self.failed(error)
         return self.refusal()
 
     def abandon(self) -> None:
-        """The caller was interrupted, and will not end the transaction. The next one aborts it first, unless it was
-        committed.
+        """Abandons a transaction whose caller was interrupted and will not end it.
+
+        The next one aborts it first, unless it was committed.
         """
         if self.has_open:
             self.state = State.ABORTING

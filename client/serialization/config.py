@@ -24,7 +24,10 @@ def pop_serializer(arguments: dict[str, Any]) -> RecordSerializer:
 
 
 def pop_deserializer(arguments: dict[str, Any]) -> RecordDeserializer | None:
-    """Like `pop_serializer`, for a consumer. Returns None if its records stay bytes."""
+    """Takes the deserializer out of a consumer's arguments, like `pop_serializer`.
+
+    Returns None if its records stay bytes.
+    """
     for_key, for_value = _pop_conversions(arguments, "deserialize")
     if for_key is None and for_value is None:
         return None

@@ -39,7 +39,7 @@ class RecordDeserializer(RecordConversion):
         return self._completed(record, key, value)
 
     async def deserialize_async(self, record: ConsumerRecord) -> ConsumerRecord:
-        """Like `deserialize`, for an event loop."""
+        """Deserializes a record as `deserialize` does, on an event loop."""
         key = record.key
         value = record.value
         headers = list(record._headers or ())

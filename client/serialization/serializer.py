@@ -39,7 +39,7 @@ class RecordSerializer(RecordConversion):
         return self._checked(key, value, own_headers, given_count)
 
     async def serialize_async(self, topic: str, key: Any, value: Any, headers: Headers | None) -> Serialized:
-        """Like `serialize`, for an event loop."""
+        """Serializes a record as `serialize` does, on an event loop."""
         own_headers = list(headers) if headers else []
         given_count = len(own_headers)
         try:

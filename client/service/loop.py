@@ -50,7 +50,7 @@ class ServiceLoop:
     def __init__(
         self, core: ConsumerCore, group: ConsumerGroup, take: Callable[..., object], options: RunOptions
     ) -> None:
-        """`take` is the consumer's method that can poll raw records."""
+        """Claims the clients for a service. `take` is the consumer's method that can poll raw records."""
         assert core.reads is not None
         self._core = core
         with _claim_lock:

@@ -89,14 +89,16 @@ class Job(Generic[V_co, K_co]):
         return self._delivery.lost is not None
 
     def accept(self) -> Receipt:
-        """The job is done. Like `release` and `reject`, this returns at once; the receipt lets you wait.
+        """Marks the job as done. Like `release` and `reject`, this returns at once; the receipt lets you wait.
 
         :raises IllegalStateError: the job has another outcome already
         """
         return self._settle(pb.ACCEPT, "")
 
     def release(self, reason: str = "", *, delay: float | timedelta | None = None) -> Receipt:
-        """The job must be tried again. After its last attempt it becomes a dead letter, with this reason.
+        """Releases the job, so that it is tried again.
+
+        After its last attempt it becomes a dead letter, with this reason.
 
         With `delay`, in seconds or as a `timedelta`, it comes back after that time, and this delivery does not count as
         an attempt. The receipt raises `InvalidTopicError` if the topic is not set up for delays.
@@ -108,11 +110,17 @@ class Job(Generic[V_co, K_co]):
         return self._settle(pb.RELEASE, str(reason))
 
     def reject(self, reason: str = "") -> Receipt:
-        """The job cannot be done. It becomes a dead letter with this reason, if the group has a topic for them."""
+        """Rejects a job that cannot be done.
+
+        It becomes a dead letter with this reason, if the group has a topic for them.
+        """
         return self._settle(pb.REJECT, str(reason))
 
     def give_back(self) -> Receipt:
-        """The job was not begun. It can be delivered again at once, and this delivery does not count as an attempt."""
+        """Gives back a job that was not begun.
+
+        It can be delivered again at once, and this delivery does not count as an attempt.
+        """
         return self._settle(pb.RETURN, "")
 
     def __enter__(self) -> Self:
@@ -224,7 +232,7 @@ def setter_of(event: asyncio.Event) -> Callable[[], None]:
 def _record(record: pb.Record) -> ConsumerRecord:
     key = record.key if record.HasField("key") else None
     value = record.value if record.HasField("value") else None
-    headers = [(each.key, each.value if each.HasField("value") else None) for each in record.headers]
+    headers = [(header.key, header.value if header.HasField("value") else None) for header in record.headers]
     return ConsumerRecord(
         topic=record.topic,
         partition=record.partition,

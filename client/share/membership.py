@@ -196,23 +196,26 @@ class Membership:
             raise
 
     def _choose(self, subscription: pb.Subscription) -> BrokerAddress:
-        """A random leader, so that members spread as partitions do; any broker if all leaders have just failed."""
-        brokers = [BrokerAddress(each.host, each.port) for each in self._cluster.cache.brokers.values()]
+        """Returns a random leader, so that members spread as partitions do; any broker if all leaders have just failed."""
+        brokers = [BrokerAddress(broker.host, broker.port) for broker in self._cluster.cache.brokers.values()]
         if not brokers:
             raise NodeNotReadyError("the cluster has no running broker")
         if self._failed.issuperset(brokers):
             self._failed.clear()
-        leaders = [each for each in self._leaders(subscription) if each not in self._failed]
-        return self._cluster.random.choice(leaders or [each for each in brokers if each not in self._failed])
+        leaders = [address for address in self._leaders(subscription) if address not in self._failed]
+        return self._cluster.random.choice(leaders or [address for address in brokers if address not in self._failed])
 
     def _leaders(self, subscription: pb.Subscription) -> list[BrokerAddress]:
-        """One entry for each partition that has a leader."""
+        """Returns the leader's address for each subscribed partition that has a leader."""
         cache = self._cluster.cache
         topics = filter(None, map(cache.topic, subscription.topics))
-        ids = [each.leader for topic in topics for each in topic.partitions if each.leader is not None]
+        ids = [partition.leader for topic in topics for partition in topic.partitions if partition.leader is not None]
         return list(filter(None, map(cache.address_of, ids)))
 
 
 def _is_refusal(error: KafkaError) -> bool:
-    """True if no other broker would do better. One that is stopping ends its streams with BrokerNotAvailableError."""
+    """Returns True if no other broker would do better.
+
+    One that is stopping ends its streams with BrokerNotAvailableError.
+    """
     return not error.retriable and not isinstance(error, BrokerNotAvailableError | UnknownServerError)

@@ -59,7 +59,7 @@ class ShareRuntime:
         self._closing: asyncio.Task[None] | None = None
 
     def take(self, taker: Taker) -> Delivery | None:
-        """Like `ShareCore.take`.
+        """Returns the next delivery or None, like `ShareCore.take`.
 
         :raises KafkaError: the brokers no longer let the consumer join
         """
@@ -102,10 +102,13 @@ class ShareRuntime:
 
     def unconfirmed(self) -> list[Delivery]:
         with self._lock:
-            return [each for session in self._core.sessions for each in session.unconfirmed()]
+            return [delivery for session in self._core.sessions for delivery in session.unconfirmed()]
 
     def raise_failure(self) -> None:
-        """:raises KafkaError: the first outcome since the last call that was not stored"""
+        """Raises the error of an outcome that was not stored, if there is one.
+
+        :raises KafkaError: the first outcome since the last call that was not stored
+        """
         with self._lock:
             self._note_failure()
             failure, self._failure = self._failure, None
@@ -138,7 +141,7 @@ class ShareRuntime:
         self.thread.loop.call_soon_threadsafe(function)
 
     def _changed(self) -> None:
-        """After a caller has changed the core, with the lock held."""
+        """Wakes takers and schedules the next step, after a caller has changed the core. Needs the lock."""
         core, now_ms = self._core, self._now_ms()
         for taker in core.to_wake():
             taker.wake()
@@ -148,7 +151,9 @@ class ShareRuntime:
             self._step_at_ms = -math.inf
 
     def _note_failure(self) -> None:
-        self._failure = self._failure or next((each.error for each in self._core.changes.done if each.error), None)
+        self._failure = self._failure or next(
+            (delivery.error for delivery in self._core.changes.done if delivery.error), None
+        )
 
     # --- on the background loop ------------------------------------------------------------------------------------
 
@@ -166,7 +171,10 @@ class ShareRuntime:
             done, lost, changes.done, changes.lost = changes.done, changes.lost, [], []
         for delivery in lost:
             self._report(delivery)
-        for wake in [*(each for delivery in done for each in delivery.on_done), *(taker.wake for taker in takers)]:
+        for wake in [
+            *(callback for delivery in done for callback in delivery.on_done),
+            *(taker.wake for taker in takers),
+        ]:
             wake()
 
     def _check_streams(self, now_ms: int) -> float:

@@ -81,19 +81,27 @@ class Session:
         return next(iter(self._unconfirmed.values()))[0] if self._unconfirmed else math.inf
 
     def unconfirmed(self) -> list[Delivery]:
-        """The deliveries whose outcomes are not stored yet."""
-        return [each for (_, outcome), (_, each) in self._unconfirmed.items() if outcome == each.outcome]
+        """Returns the deliveries whose outcomes are not stored yet."""
+        return [delivery for (_, outcome), (_, delivery) in self._unconfirmed.items() if outcome == delivery.outcome]
 
     def held(self) -> list[pb.Job]:
         """Names the jobs whose locks a stream that resumes this one must take over."""
-        jobs = (each.job for each in {*self._locked.values(), *(each for _, each in self._unconfirmed.values())})
+        jobs = (
+            delivery.job
+            for delivery in {*self._locked.values(), *(delivery for _, delivery in self._unconfirmed.values())}
+        )
         places = ((job.id, job.record.topic, job.record.partition, job.record.offset) for job in jobs)
-        return [pb.Job(id=it[0], record=pb.Record(topic=it[1], partition=it[2], offset=it[3])) for it in sorted(places)]
+        return [
+            pb.Job(id=place[0], record=pb.Record(topic=place[1], partition=place[2], offset=place[3]))
+            for place in sorted(places)
+        ]
 
     def resume(self, now_ms: int) -> None:
         """Repeats all that has no result on the new stream, and renews all locks to learn which are left."""
         self.credit, self.send_by_ms, self.renew_at_ms = 0, now_ms, now_ms
-        self._unsent = [_acknowledgement(each, outcome) for (_, outcome), (_, each) in self._unconfirmed.items()]
+        self._unsent = [
+            _acknowledgement(delivery, outcome) for (_, outcome), (_, delivery) in self._unconfirmed.items()
+        ]
         for delivery in self._locked.values():
             delivery.renew_at_ms = now_ms
 
@@ -136,7 +144,7 @@ class Session:
                 delivery.renew_at_ms = _next_renewal_ms(delivery.job, now_ms)
                 if (job_id, pb.RENEW) not in self._unconfirmed:
                     self.acknowledge(delivery, pb.RENEW, "", now_ms, now_ms)
-        self.renew_at_ms = min((each.renew_at_ms for each in self._locked.values()), default=math.inf)
+        self.renew_at_ms = min((delivery.renew_at_ms for delivery in self._locked.values()), default=math.inf)
 
     def request(self, take: int) -> pb.TakeJobsRequest:
         """Returns the next request, with all acknowledgements that have gathered."""
@@ -146,10 +154,10 @@ class Session:
         return pb.TakeJobsRequest(acknowledgements=unsent, take=take, stop=stop)
 
     def confirm(self, result: pb.AcknowledgementResult) -> None:
-        found = self._unconfirmed.pop((result.job_id, result.outcome), None)
-        if found is None:
+        pending = self._unconfirmed.pop((result.job_id, result.outcome), None)
+        if pending is None:
             return
-        delivery = found[1]
+        delivery = pending[1]
         error = error_for(result.error_code, result.error_message) if result.error_code else None
         if result.outcome == delivery.outcome:
             self.finish(delivery, error)
@@ -158,7 +166,7 @@ class Session:
             self.lose(delivery, error)
 
     def end(self, error: KafkaError) -> None:
-        """The stream has ended, and with it all its locks."""
+        """Ends the session and all its locks, because its stream has ended."""
         self.ended = error
         for delivery in self._locked.values():
             self.lose(delivery, error)

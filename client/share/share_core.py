@@ -196,7 +196,7 @@ class ShareCore:
         return requests
 
     def due_at_ms(self, now_ms: int) -> float:
-        """When `requests` must be called next."""
+        """Returns when `requests` must be called next."""
         if self._shortfall(now_ms)[1]:
             return now_ms
         due_ms = min(self._return_at_ms, self._timeout_at_ms)

@@ -67,7 +67,7 @@ class Assignor:
         raise NotImplementedError
 
     def on_assignment(self, partitions: Sequence[TopicPartition], generation_id: int) -> None:
-        """Called with the partitions that this member got."""
+        """Receives the partitions that this member got in a rebalance."""
 
 
 class RangePartitionAssignor(Assignor):
@@ -83,15 +83,15 @@ class RangePartitionAssignor(Assignor):
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:
-        """Like `Assignor.assign`."""
+        """Returns the partitions by member id. Each member gets a consecutive range of each of its topics."""
         assignment: dict[str, list[TopicPartition]] = {member.member_id: [] for member in members}
         ordered = sorted(members, key=lambda member: member.order)
         for topic in sorted({topic for member in members for topic in member.subscription.topics}):
             readers = [member.member_id for member in ordered if topic in member.subscription.topics]
-            each, left_over = divmod(partition_counts.get(topic, 0), len(readers))
+            share, left_over = divmod(partition_counts.get(topic, 0), len(readers))
             start = 0
             for index, member_id in enumerate(readers):
-                end = start + each + (index < left_over)
+                end = start + share + (index < left_over)
                 assignment[member_id] += [TopicPartition(topic, partition) for partition in range(start, end)]
                 start = end
         return assignment
@@ -110,7 +110,7 @@ class RoundRobinPartitionAssignor(Assignor):
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:
-        """Like `Assignor.assign`."""
+        """Returns the partitions by member id, after dealing them out to the members in turn."""
         assignment: dict[str, list[TopicPartition]] = {member.member_id: [] for member in members}
         ordered = sorted(members, key=lambda member: member.order)
         turn = 0

@@ -31,12 +31,12 @@ class KeyHashes:
         self._hashes: dict[bytes, int] = {}
 
     def partition(self, key: bytes, partition_count: int) -> int:
-        found = self._hashes.get(key)
-        if found is None:
+        key_hash = self._hashes.get(key)
+        if key_hash is None:
             if len(self._hashes) >= _CACHED_KEYS_MAX:
                 self._hashes.clear()
-            found = self._hashes[key] = murmur2(key) & 0x7FFFFFFF
-        return found % partition_count
+            key_hash = self._hashes[key] = murmur2(key) & 0x7FFFFFFF
+        return key_hash % partition_count
 
 
 class StickyPartition:

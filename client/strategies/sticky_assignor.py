@@ -70,7 +70,7 @@ class StickyPartitionAssignor(Assignor):
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:
-        """Like `Assignor.assign`."""
+        """Returns the partitions by member id. Members keep their partitions as far as the balance allows."""
         return self._assign(partition_counts, members)[0]
 
     def _assign(
@@ -113,7 +113,7 @@ class CooperativeStickyAssignor(StickyPartitionAssignor):
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:
-        """Like `Assignor.assign`."""
+        """Returns the partitions by member id, without those that another member must revoke first."""
         assignment, owned = self._assign(partition_counts, members)
         return {
             member_id: [
@@ -155,7 +155,7 @@ def _settle_claims(counts: PartitionCounts, claims: dict[str, Claim]) -> _Owned:
 
 
 def _assign_alike(counts: PartitionCounts, owned: _Owned) -> dict[str, list[TopicPartition]]:
-    """For members with the same subscription."""
+    """Assigns partitions to members with the same subscription."""
     share, larger_shares = divmod(sum(counts.values()), len(owned.by_member))
     # `larger_shares` members get one more than the fair share. Those that already have this many come first.
     assignment: dict[str, list[TopicPartition]] = {}
@@ -189,7 +189,7 @@ def _assign_alike(counts: PartitionCounts, owned: _Owned) -> dict[str, list[Topi
 def _assign_unlike(
     counts: PartitionCounts, owned: _Owned, subscriptions: dict[str, frozenset[str]]
 ) -> dict[str, list[TopicPartition]]:
-    """For members with different subscriptions."""
+    """Assigns partitions to members with different subscriptions."""
     readers = {topic: sorted(member for member, topics in subscriptions.items() if topic in topics) for topic in counts}
     assignment: dict[str, list[TopicPartition]] = {
         member_id: sorted(partition for partition in partitions if partition.topic in subscriptions[member_id])

@@ -69,11 +69,11 @@ class ConsumerGroup:
         self._loop.call_soon_threadsafe(self.offsets.look)
 
     def poll_begins(self) -> None:
-        """The user has called poll(), so the program is alive even if this call waits for a long time."""
+        """Notes that the user has called poll(), so the program is alive even if this call waits for a long time."""
         self.member.polling = True
 
     def poll_ends(self) -> None:
-        """poll() returns, and the user has `max_poll_interval_ms` to process the records."""
+        """Notes that poll() returns. The user now has `max_poll_interval_ms` to process the records."""
         self.member.last_poll_ms = self._clock.monotonic_ms()
         self.member.polling = self._callers.are_polling
 
@@ -88,7 +88,7 @@ class ConsumerGroup:
         return self.member.needs_user or bool(self.offsets.completed)
 
     def poll_steps(self) -> Steps:
-        """The steps of poll() before it returns records."""
+        """Returns the steps of poll() before it returns records."""
         yield from self.rebalance.completed_commits()
         if self.member.needs_user:
             yield from self.rebalance.poll()
@@ -101,7 +101,7 @@ class ConsumerGroup:
         timeout_ms: float | None = None,
         owned: set[TopicPartition] | None = None,
     ) -> Steps:
-        """The steps of close() and unsubscribe() before the consumer stops reading.
+        """Returns the steps of close() and unsubscribe() before the consumer stops reading.
 
         :param owned: the partitions to revoke, by default those that are assigned when the steps begin
         """

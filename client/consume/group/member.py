@@ -167,7 +167,10 @@ class GroupMember:
         return error
 
     async def prepared(self, *, lost: bool) -> None:
-        """The user's thread has revoked its partitions. This counts even if the caller is cancelled here."""
+        """Continues the rebalance after the user's thread has revoked its partitions.
+
+        This counts even if the caller is cancelled here.
+        """
         await asyncio.wait([self._start(self._prepared(lost))])
 
     async def _prepared(self, lost: bool) -> None:
@@ -183,7 +186,7 @@ class GroupMember:
         return ConsumerProtocolAssignment.decode(data) if data else ConsumerProtocolAssignment(())
 
     def fits(self, topic: str) -> bool:
-        """True if the consumer has subscribed to the topic."""
+        """Returns True if the consumer has subscribed to the topic."""
         return self._topics.fits(topic)
 
     def notify_assignor(self, partitions: list[TopicPartition]) -> None:
@@ -197,7 +200,7 @@ class GroupMember:
         self._act(self._machine.rejoin(reason))
 
     async def completed(self) -> None:
-        """The user's thread has taken over the assignment."""
+        """Ends the rebalance after the user's thread has taken over the assignment."""
         self._act(self._machine.completed(self._clock.monotonic_ms()))
         self._on_metadata()  # changes during the sync were not handled
 
@@ -223,7 +226,7 @@ class GroupMember:
         await end_tasks(*tasks)
 
     def commit_refused(self, member: ConsumerGroupMetadata, error: ErrorCode) -> None:
-        """The response to a commit shows that the membership has changed."""
+        """Handles a response to a commit which shows that the membership has changed."""
         if member.generation_id is not None:
             self._act(self._machine.commit_refused(member.generation_id, error))
 
@@ -394,7 +397,7 @@ class GroupMember:
         self._act(self._machine.heartbeat_answered(instruction.generation_id, code, now_ms))
 
     async def _leave(self, instruction: SendLeave, timeout_ms: float = _LEAVE_TIMEOUT_MS) -> None:
-        """Best effort: if this fails, the coordinator removes the member after its session timeout."""
+        """Tries to leave the group. If this fails, the coordinator removes the member after its session timeout."""
         logger.info("group_leaving group=%s member=%s why=%s", self.group_id, instruction.member_id, instruction.reason)
         member = pb.LeavingMember(member_id=instruction.member_id, reason=instruction.reason)
         request = pb.LeaveGroupRequest(group_id=self.group_id, members=[member])

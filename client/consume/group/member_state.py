@@ -147,7 +147,7 @@ class MemberStateMachine:
     # --- what the user does ---------------------------------------------------------------------------------------
 
     def join(self, now_ms: int) -> Instructions:
-        """The user has subscribed, or polls again after an error that ended the membership."""
+        """Begins to join, when the user has subscribed or polls again after an error that ended the membership."""
         if self.state is not MemberState.UNJOINED:
             return []
         self._last_poll_ms = now_ms
@@ -165,11 +165,11 @@ class MemberStateMachine:
         return []
 
     def polled(self, now_ms: int) -> None:
-        """The user has called poll(), so the program is alive."""
+        """Notes that the user has called poll(), so the program is alive."""
         self._last_poll_ms = max(self._last_poll_ms, now_ms)
 
     def prepared(self, *, lost: bool) -> Instructions:
-        """The user's thread has revoked its partitions before a rebalance. `lost` is what it saw."""
+        """Continues the rebalance after the user's thread has revoked its partitions. `lost` is what it saw."""
         if self.state is not MemberState.PREPARING:
             return []
         if self.lost and not lost:
@@ -181,7 +181,7 @@ class MemberStateMachine:
         return self._send_join()
 
     def completed(self, now_ms: int) -> Instructions:
-        """The user's thread has taken over the assignment."""
+        """Ends the rebalance after the user's thread has taken over the assignment."""
         if self.state is not MemberState.COMPLETING:
             return []
         self.owned_generation_id = self.generation_id
@@ -191,8 +191,9 @@ class MemberStateMachine:
         return self._prepare(reason) if reason else []
 
     def leave(self, reason: str) -> Instructions:
-        """The user unsubscribes or closes the consumer. A static member keeps its place for `session_timeout_ms`
-        (KIP-345).
+        """Leaves the group, because the user unsubscribes or closes the consumer.
+
+        A static member keeps its place for `session_timeout_ms` (KIP-345).
         """
         if self.state in (MemberState.UNJOINED, MemberState.FENCED):
             return []
@@ -221,13 +222,13 @@ class MemberStateMachine:
         return self._refused(error, response.message)
 
     def assignment_computed(self, attempt: int, assignments: dict[str, bytes]) -> Instructions:
-        """The group leader has computed the assignment of each member."""
+        """Sends the assignments that this member has computed as the group leader."""
         if attempt != self._attempt or self.state is not MemberState.SYNCING:
             return []
         return self._send_sync(assignments)
 
     def assignment_failed(self, attempt: int, error: KafkaError) -> Instructions:
-        """The group leader could not compute the assignment: a subscription is not readable, or an assignor failed."""
+        """Handles the group leader's failure to assign: a subscription is not readable, or an assignor failed."""
         if attempt != self._attempt or self.state is not MemberState.SYNCING:
             return []
         return self._fail(error)
@@ -268,7 +269,10 @@ class MemberStateMachine:
         return self._refused(error, "")
 
     def commit_refused(self, generation_id: int, error: ErrorCode) -> Instructions:
-        """The response to OffsetCommit shows that the membership has changed. `error` is the error in it."""
+        """Handles a response to OffsetCommit which shows that the membership has changed.
+
+        `error` is the error in it.
+        """
         if generation_id != self.generation_id or self.state not in _WITH_HEARTBEAT:
             return []
         if error is ErrorCode.REBALANCE_IN_PROGRESS:
@@ -309,8 +313,9 @@ class MemberStateMachine:
         return self.generation_id is not None and self.state in _WITH_HEARTBEAT and self._heartbeat_sent_ms is None
 
     def _poll_overdue(self, now_ms: int) -> Instructions:
-        """The user has not called poll() for max_poll_interval_ms, so other members get the partitions. The next poll()
-        joins again.
+        """Gives up the partitions, because the user has not called poll() for `max_poll_interval_ms`.
+
+        The next poll() joins again.
 
         A static member only stops sending heartbeats, and is removed after its session timeout (KIP-345).
         """

@@ -88,15 +88,15 @@ def fetched_offsets(response: pb.OffsetFetchResponse) -> dict[TopicPartition, Of
     """
     if response.error_code:
         raise error_for(response.error_code)
-    found = {}
+    offsets = {}
     for entry in response.partitions:
         topic_partition = TopicPartition(entry.topic, entry.partition)
         if entry.error_code:
             raise error_for(entry.error_code, f"{topic_partition}: {ErrorCode.of(entry.error_code).message}")
         if entry.offset >= 0:
             epoch = entry.leader_epoch if entry.leader_epoch >= 0 else None
-            found[topic_partition] = OffsetAndMetadata(entry.offset, entry.metadata, epoch)
-    return found
+            offsets[topic_partition] = OffsetAndMetadata(entry.offset, entry.metadata, epoch)
+    return offsets
 
 
 def offsets_to_commit(offsets: Offsets) -> list[pb.OffsetToCommit]:

@@ -131,7 +131,7 @@ class GroupOffsets:
         return offsets
 
     def committed(self, offsets: Offsets) -> None:
-        """These offsets of the consumer's own positions were committed, so an aborted transaction goes back to them."""
+        """Notes that these positions of the consumer were committed, so an aborted transaction goes back to them."""
         with self._lock:
             for topic_partition, entry in offsets.items():
                 position = self._positions.get(topic_partition)
@@ -352,13 +352,13 @@ class GroupOffsets:
 
     async def _look(self, waiting: dict[TopicPartition, PartitionPosition]) -> None:
         backoff = Backoff(self._cluster.random)
-        found: dict[TopicPartition, OffsetAndMetadata] = {}
+        committed: dict[TopicPartition, OffsetAndMetadata] = {}
         failure: KafkaError | None = None
         if self._assignment.subscription.is_manual:
             await self.answered()  # the consumer may have dropped and committed these partitions a moment ago
         while waiting:
             try:
-                found = await self.fetch(waiting, self._config.request_timeout_ms)
+                committed = await self.fetch(waiting, self._config.request_timeout_ms)
                 break
             except KafkaError as error:
                 logger.warning("committed_offsets_unknown group=%s error=%s", self._coordinator.name, error)
@@ -370,7 +370,7 @@ class GroupOffsets:
         with self._lock:
             for topic_partition, position in waiting.items():
                 if position.awaits_committed:  # False if the user has called seek() in the meantime
-                    self._begin(position, found.get(topic_partition), failure)
+                    self._begin(position, committed.get(topic_partition), failure)
         self._on_found()
 
     def _begin(

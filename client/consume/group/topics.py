@@ -48,19 +48,17 @@ class GroupTopics:
         return self.pattern is not None and self._set(self._matching())
 
     def fits(self, topic: str) -> bool:
-        """True if the consumer has subscribed to the topic."""
+        """Returns True if the consumer has subscribed to the topic."""
         return topic in (self.names or ()) or (self.pattern is not None and self.pattern.match(topic) is not None)
 
     def follow(self) -> None:
-        """Another member is the group leader and watches the topics of the others."""
+        """Stops watching the topics of the other members, because another member is the group leader."""
         if self._of_group:
             self._of_group = frozenset()
             self._watch()
 
     def have_changed(self) -> bool:
-        """For the group leader: returns True if topics of the group or their partitions have changed since the last
-        call.
-        """
+        """Returns True if the group's topics or their partitions have changed since the group leader last asked."""
         counts = self._partition_counts()
         changed = counts != self._seen
         self._seen = counts
@@ -123,8 +121,8 @@ class GroupTopics:
         return self._cluster.cache.matching_topics(self.pattern, internal=not self._config.exclude_internal_topics)
 
     def _partition_counts(self) -> dict[str, int]:
-        found = {name: self._cluster.cache.topic(name) for name in self._of_group}
-        return {name: len(topic.partitions) for name, topic in found.items() if topic is not None}
+        topics = {name: self._cluster.cache.topic(name) for name in self._of_group}
+        return {name: len(topic.partitions) for name, topic in topics.items() if topic is not None}
 
 
 def _assignable(member: pb.JoinedMember) -> AssignableMember:

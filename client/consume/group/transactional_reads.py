@@ -28,7 +28,7 @@ class TransactionalReads:
     def __init__(
         self, member: GroupMember, offsets: GroupOffsets, assignment: Assignment, on_moved: Callable[[], None]
     ) -> None:
-        """`on_moved` makes the consumer fetch from its new positions."""
+        """Connects a group member to transactions. `on_moved` makes the consumer fetch from its new positions."""
         self._member = member
         self._offsets = offsets
         self._assignment = assignment
@@ -37,15 +37,16 @@ class TransactionalReads:
         self.closed = False
 
     async def take_over_commits(self) -> None:
-        """From now on, only transactions commit the offsets of this consumer. Waits for earlier commits, because a late
-        one would overwrite theirs.
+        """Lets only transactions commit the offsets of this consumer from now on.
+
+        Waits for earlier commits, because a late one would overwrite theirs.
         """
         self._offsets.auto_commits = False
         if asyncio.get_running_loop() is self._loop:  # another loop may be waiting for this one
             await self._offsets.answered()
 
     def begin(self) -> None:
-        """A transaction has begun that will commit the positions."""
+        """Notes that a transaction has begun which will commit the positions."""
         self._assignment.in_transaction = True
 
     def uncommitted(self) -> dict[TopicPartition, OffsetAndMetadata]:
@@ -78,16 +79,16 @@ class TransactionalReads:
         return metadata
 
     def refused(self, group_metadata: ConsumerGroupMetadata, error: ErrorCode) -> None:
-        """The coordinator did not accept the offsets of this member, which may have to join again."""
+        """Tells the member that the coordinator has refused its offsets, so it may have to join again."""
         self._loop.call_soon_threadsafe(self._member.commit_refused, group_metadata, error)
 
     def committed(self, offsets: Offsets) -> None:
-        """A transaction with these offsets was committed."""
+        """Notes that a transaction with these offsets was committed."""
         self._assignment.in_transaction = False
         self._offsets.committed(offsets)
 
     def undo(self) -> None:
-        """A transaction was aborted, so the records since the last commit are read again."""
+        """Goes back to the last commit after a transaction was aborted, so that its records are read again."""
         with self._assignment.lock:
             self._assignment.dropped_uncommitted = self._assignment.in_transaction = False
             for position in self._assignment.positions.values():
@@ -95,8 +96,9 @@ class TransactionalReads:
         self._on_moved()
 
     def await_committed(self, sent: Offsets) -> None:
-        """It is unknown whether a transaction with these offsets was committed. The coordinator of the group will know
-        when the transaction has ended. Until then, nothing is read.
+        """Pauses reading, because it is unknown whether a transaction with these offsets was committed.
+
+        The coordinator of the group will know when the transaction has ended. Until then, nothing is read.
         """
         with self._assignment.lock:
             self._assignment.dropped_uncommitted = self._assignment.in_transaction = False
@@ -113,9 +115,9 @@ class MemberMetadata(ConsumerGroupMetadata):
 
     @classmethod
     def of(cls, metadata: ConsumerGroupMetadata, reads: TransactionalReads) -> Self:
-        made = cls(*metadata)
-        made._reads = weakref.ref(reads)
-        return made
+        instance = cls(*metadata)
+        instance._reads = weakref.ref(reads)
+        return instance
 
     @property
     def reads(self) -> TransactionalReads | None:

@@ -101,12 +101,12 @@ class ArchivedTopic:
     """31 bits that tell its files from those of other topics."""
 
     def owner_id(self, partition: int) -> int:
-        """The id that a partition's batches carry in the producer id field, where their checksum covers it."""
+        """Returns the id that a partition's batches carry in the producer id field, where their checksum covers it."""
         return self.stamp << 32 | partition
 
     def with_file_end(self, partition: int, name: str, end_offset: int | None) -> ArchivedTopic:
         """Notes where a file ends; None if it is gone for good."""
-        ends = {each: end for each, end in self.file_ends.get(str(partition), {}).items() if each != name}
+        ends = {file: end for file, end in self.file_ends.get(str(partition), {}).items() if file != name}
         ends |= {} if end_offset is None else {name: end_offset}
         return replace(self, file_ends={**self.file_ends, str(partition): ends})
 
@@ -130,7 +130,10 @@ class Manifest:
     share_groups: Mapping[str, list[ShareRow]] = field(default_factory=dict)
 
     def access_control_entries(self) -> list[AccessControlEntry]:
-        """:raises KeyError: one of `acls` lacks a field, or has an unknown value"""
+        """Returns the saved ACLs.
+
+        :raises KeyError: one of `acls` lacks a field, or has an unknown value
+        """
         return [
             AccessControlEntry(
                 ResourceType[entry["resource_type"]],
@@ -145,7 +148,10 @@ class Manifest:
         ]
 
     def client_quotas(self) -> list[ClientQuota]:
-        """:raises KeyError, TypeError, ValueError: one of `quotas` has another shape"""
+        """Returns the saved quotas.
+
+        :raises KeyError, TypeError, ValueError: one of `quotas` has another shape
+        """
         return [ClientQuota(dict(quota["entity"]), dict(quota["limits"])) for quota in self.quotas]
 
 
@@ -158,7 +164,7 @@ class Archive:
         """What `read` has found wrong with the manifest, and has worked around."""
 
     def read(self) -> Manifest | None:
-        """None if there is no backup yet.
+        """Returns the manifest, or None if there is no backup yet.
 
         :raises KafkaConfigurationError: neither the manifest nor its copy is read, or the directory has links
         """
@@ -184,7 +190,10 @@ class Archive:
         return manifest
 
     def check_empty(self) -> None:
-        """:raises KafkaConfigurationError: the directory has files"""
+        """Checks that the directory is missing or empty, apart from the lock.
+
+        :raises KafkaConfigurationError: the directory has files
+        """
         if self.folder.exists() and any(path.name != _LOCK for path in self.folder.iterdir()):
             raise KafkaConfigurationError(
                 f"{self.folder} has other files; choose an empty directory, or one with a backup"
@@ -223,7 +232,7 @@ class Archive:
             _write_atomically(self.folder / _MANIFEST_COPY, text)
 
     def read_credentials(self) -> list[StoredCredential]:
-        """Empty if the backup has none.
+        """Returns the saved credentials, or an empty list if the backup has none.
 
         :raises KafkaConfigurationError: they cannot be read
         """
@@ -261,33 +270,38 @@ class Archive:
         return [self.partition_of(topic, number).size_bytes() for number in range(topic.partitions)]
 
     def lacks_files(self, topic: ArchivedTopic) -> bool:
-        """True if a backup has written more than is there, as in a copy of the directory that was cut short."""
+        """Returns True if a backup has written more than is there, as in a copy of the directory that was cut short."""
         return any(now < then for now, then in zip(self.sizes_bytes(topic), topic.sizes_bytes, strict=False))
 
     def partition(self, folder: str, partition: int) -> ArchivedPartition:
-        """`folder` is that of the topic."""
+        """Returns the files of a partition, given the folder of its topic."""
         return ArchivedPartition(self.folder / "topics" / folder / str(partition))
 
     def partition_of(self, topic: ArchivedTopic, partition: int) -> ArchivedPartition:
-        """Like `partition`, but it also knows which files there should be, where they end, and whose they are."""
+        """Returns the files of a partition, knowing which there should be, where they end, and whose they are."""
         folder = self.folder / "topics" / topic.folder / str(partition)
         return ArchivedPartition(folder, topic.file_ends.get(str(partition)), topic.owner_id(partition))
 
     def damage(self, topic: ArchivedTopic) -> list[Damage]:
-        """All offsets that the files of a topic have lost. Reads them all."""
-        found = [
+        """Returns all offsets that the files of a topic have lost. Reads them all."""
+        damaged = [
             Damage(number, path.name, part.first_offset, part.end_offset)
             for number in range(topic.partitions)
             for path, _, parts in self.partition_of(topic, number).scan()
             for part in parts
             if isinstance(part, DamagedPart) and part.first_offset != part.end_offset
         ]
-        return sorted([*topic.lost, *(each for each in found if each not in topic.lost)], key=lambda each: each[:3])
+        return sorted(
+            [*topic.lost, *(damage for damage in damaged if damage not in topic.lost)], key=lambda damage: damage[:3]
+        )
 
     def offsets(self, topic: ArchivedTopic, partition: int) -> range:
-        """The start and the end of a partition's log after a restore. Not every offset between them has a record."""
+        """Returns the start and the end of a partition's log after a restore.
+
+        Not every offset between them has a record.
+        """
         files = self.partition_of(topic, partition)
-        start, end = (next(iter(each[partition:]), 0) for each in (topic.start_offsets, topic.end_offsets))
+        start, end = (next(iter(offsets[partition:]), 0) for offsets in (topic.start_offsets, topic.end_offsets))
         return range(min([start, *(int(path.stem) for path in files.files())]), max(end, files.end_offset() or 0))
 
     def drop_files(self, topic: ArchivedTopic, below: int, save: Callable[[ArchivedTopic], None]) -> None:
@@ -323,7 +337,7 @@ class ArchivedPartition:
         self._leader_epoch = 0
 
     def files(self) -> list[Path]:
-        """The finished ones, in order; not those that somebody has added from another partition."""
+        """Returns the finished files in order, without those that somebody has added from another partition."""
         paths = sorted(path for path in self._folder.glob("*.log") if path.stem.isdecimal())
         return [path for path in paths if path.name in self._file_ends or not self._is_foreign(path)]
 
@@ -339,7 +353,7 @@ class ArchivedPartition:
         return False
 
     def size_bytes(self) -> int:
-        """The size of the finished files, which are compressed."""
+        """Returns the size of the finished files, which are compressed."""
         return sum(path.stat().st_size for path in self.files())
 
     def scan(
@@ -362,22 +376,22 @@ class ArchivedPartition:
         check_plain(self._folder.parent.parent, self._folder.parent, self._folder, path)
 
     def file_ends(self) -> dict[str, int]:
-        """The offset after the last record of each file. Left out if it is not known, because of damage."""
+        """Returns the offset after the last record of each file. Left out if it is not known, because of damage."""
         lasts = {path.name: parts[-1] for path, _, parts in self.scan(known=False)}
         new = {name: last.header.next_offset for name, last in lasts.items() if isinstance(last, IntactBatch)}
         return {**self._file_ends, **new}
 
     def end_offset(self) -> int | None:
-        """The offset after the last intact record, or None if there is none."""
+        """Returns the offset after the last intact record, or None if there is none."""
         last = self.last_record()
         return None if last is None else last[0].offset + 1
 
     def free_offset(self) -> int:
-        """An offset after those of all files, even damaged and missing ones."""
+        """Returns an offset after those of all files, even damaged and missing ones."""
         return max([0, *self.file_ends().values(), *(int(path.stem) + 1 for path in self.files())])
 
     def last_record(self) -> tuple[DecodedRecord, int] | None:
-        """The last intact one, with its leader epoch. None if there is none."""
+        """Returns the last intact record, with its leader epoch. None if there is none."""
         for _, data, parts in self.scan(backwards=True):
             for part in reversed(parts):
                 if isinstance(part, IntactBatch):
@@ -385,14 +399,14 @@ class ArchivedPartition:
         return None
 
     def batches(self, since: int = 0) -> Iterator[list[DecodedRecord]]:
-        """The records of each intact batch, in order, from this offset on."""
+        """Yields the records of each intact batch, in order, from this offset on."""
         for _, data, parts in self.scan():
             for part in parts:
                 if isinstance(part, IntactBatch) and part.header.next_offset > since:
                     yield [record for record in _records_of(data, part) if record.offset >= since]
 
     def records(self, since: int = 0) -> Iterator[DecodedRecord]:
-        """The intact records, in order, from this offset on."""
+        """Yields the intact records, in order, from this offset on."""
         return chain.from_iterable(self.batches(since))
 
     # --- writing ---
@@ -536,7 +550,7 @@ def _records_of(data: bytes, batch: IntactBatch) -> Iterable[DecodedRecord]:
 
 
 def _readable_bytes(path: Path) -> bytes:
-    """The content of a file, with zeros for the blocks that the disk cannot read; nothing if it is missing."""
+    """Returns the content of a file, with zeros for unreadable blocks. A missing file counts as empty."""
     try:
         return path.read_bytes()
     except FileNotFoundError:

@@ -96,7 +96,7 @@ async def back_up(
     :raises KafkaConfigurationError: the directory has something else, or another backup writes to it
     """
     archive = Archive(folder)
-    found = before = archive.read()
+    on_disk = before = archive.read()
     if before is None:
         archive.check_empty()
     async with AsyncAdmin(**settings) as admin, AsyncConsumer(**settings | READING) as consumer:
@@ -104,11 +104,13 @@ async def back_up(
         if before is not None and before.cluster_id != cluster.cluster_id:
             raise KafkaConfigurationError(f"{folder} has a backup of another cluster, {before.cluster_id}")
         chosen, sources = await _chosen(admin, topics, with_schemas)
-        unfinished = [each.name for each in chosen if each.is_copy and await _is_being_restored(admin, each.name)]
+        unfinished = [topic.name for topic in chosen if topic.is_copy and await _is_being_restored(admin, topic.name)]
         chosen = [topic for topic in chosen if topic.name not in unfinished]
-        cut_back, unchecked = await compare(archive, before, consumer, [each for each in chosen if not each.delays_for])
+        cut_back, unchecked = await compare(
+            archive, before, consumer, [topic for topic in chosen if not topic.delays_for]
+        )
         if before is not None:  # what was copied of these now counts as another topic of the same name
-            earlier = [replace(each, topic_id="") if each.topic_id in cut_back else each for each in before.topics]
+            earlier = [replace(topic, topic_id="") if topic.topic_id in cut_back else topic for topic in before.topics]
             before = replace(before, topics=earlier)
         copied = Copied(renamed=_created_again(before, chosen), manifest_damage=archive.manifest_damage)
         copied.skipped += [f"{name}: its restore is not finished; run `klamm restore` again" for name in unfinished]
@@ -123,7 +125,7 @@ async def back_up(
         credentials = await admin.export_scram_credentials(manifest.users) if with_credentials else []
         archive.create()
         with archive.lock():
-            if archive.read() != found:
+            if archive.read() != on_disk:
                 raise KafkaConfigurationError(f"another backup has just written to {folder}; try again")
             if with_credentials:
                 archive.write_credentials(credentials)
@@ -135,7 +137,7 @@ async def back_up(
                 archive.write(replace(manifest, topics=list(archived.values())))
 
             replaced: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
-            for topic in sorted(chosen, key=lambda each: not _has_dead_letters(archived.get(each.main_topic))):
+            for topic in sorted(chosen, key=lambda info: not _has_dead_letters(archived.get(info.main_topic))):
                 already, skipped = copied.records, len(copied.skipped)
                 try:
                     if topic.name in unchecked:
@@ -180,35 +182,41 @@ async def _chosen(
     """
     if names and with_schemas and SCHEMAS_TOPIC not in names and SCHEMAS_TOPIC in await admin.list_topics():
         names = [*names, SCHEMAS_TOPIC]
-    found = [topic for topic in await admin.describe_topics(names or None) if names or not topic.is_internal]
-    mains, sources = {topic.main_topic for topic in found}, defaultdict(list)
+    topics = [topic for topic in await admin.describe_topics(names or None) if names or not topic.is_internal]
+    mains, sources = {topic.main_topic for topic in topics}, defaultdict(list)
     for topic in sorted(await admin.describe_topics(), key=lambda topic: topic.name):
         if topic.delays_for and topic.main_topic in mains:
             sources[topic.main_topic].append(topic)
-    wanted = [topic for topic in found if not topic.delays_for and (with_schemas or topic.name != SCHEMAS_TOPIC)]
-    wanted = [*(each[-1] for each in sources.values()), *wanted]
+    wanted = [topic for topic in topics if not topic.delays_for and (with_schemas or topic.name != SCHEMAS_TOPIC)]
+    wanted = [*(delay_topics[-1] for delay_topics in sources.values()), *wanted]
     return sorted(wanted, key=lambda topic: (topic.name == SCHEMAS_TOPIC, topic.main_topic)), sources
 
 
 async def _is_being_restored(admin: AsyncAdmin, topic: str) -> bool:
-    """A part of a topic must not count as complete, or take the name of its complete copy in the backup."""
+    """Returns True if a restore is still filling the topic.
+
+    A part of a topic must not count as complete, or take the name of its complete copy in the backup.
+    """
     return (await read_topic_settings(admin, topic)).get(COPY_OF, "").startswith(RESTORE_PREFIX)
 
 
 def _has_dead_letters(topic: ArchivedTopic | None) -> bool:
-    """Such topics are copied first, so that no dead letter names an offset after the end of the backup."""
+    """Returns True if the topic takes dead letters.
+
+    Such topics are copied first, so that no dead letter names an offset after the end of the backup.
+    """
     return topic is not None and topic.settings.get(TAKES_DEAD_LETTERS, "").strip().lower() == "true"
 
 
 def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, logs: list[range]) -> ArchivedTopic:
     sizes = archive.sizes_bytes(topic)
-    starts, ends = [each.start for each in logs], [each.stop for each in logs]
+    starts, ends = [log.start for log in logs], [log.stop for log in logs]
     topic = replace(archive.with_file_ends(topic), start_offsets=starts, end_offsets=ends)
     return replace(topic, is_complete=True, complete_at=began_at, sizes_bytes=sizes)
 
 
 async def _tombstones_may_be_gone(archive: Archive, admin: AsyncAdmin, topic: ArchivedTopic) -> bool:
-    """True if compaction had the time to remove one that was written after the last backup."""
+    """Returns True if compaction had the time to remove a tombstone that was written after the last backup."""
     if "compact" not in topic.lifetime["cleanup.policy"] or not any(archive.sizes_bytes(topic)):
         return False
     if topic.complete_at is None:
@@ -252,7 +260,10 @@ def _with_new_names(before: Manifest | None, names: Mapping[str, str]) -> Manife
 
 
 def _folders(before: Manifest | None, topics: list[TopicInfo]) -> dict[str, str]:
-    """Where the records of each topic are. Those of two topics that had the same name must not end up in one file."""
+    """Returns the folder for the records of each topic.
+
+    Those of two topics that had the same name must not end up in one file.
+    """
     known = {} if before is None else {topic.topic_id: topic.folder for topic in before.topics}
     taken = set() if before is None else {topic.folder for topic in before.topics}
 
@@ -284,7 +295,7 @@ def _with_earlier(before: Manifest | None, now: Manifest) -> Manifest:
 def _with_earlier_rows(
     before: Mapping[str, list[Row]], now: Mapping[str, list[Row]], renewed: Collection[str]
 ) -> dict[str, list[Row]]:
-    """What groups have stored. Each row begins with its topic."""
+    """Returns the rows that groups have stored. Each row begins with its topic."""
     groups = {group: [row for row in rows if row[0] not in renewed] for group, rows in before.items()}
     for group, rows in now.items():
         groups[group] = sorted([*groups.get(group, ()), *rows])
@@ -292,7 +303,7 @@ def _with_earlier_rows(
 
 
 def _continued(before: ArchivedTopic | None, now: ArchivedTopic) -> ArchivedTopic:
-    """The topic as it is now, with what is known of its files."""
+    """Returns the topic as it is now, with what is known of its files."""
     if before is None:
         return now
     return replace(
@@ -337,7 +348,7 @@ async def _describe(
                 folders[topic.name],
                 is_complete=False,
                 has_old_offsets=groups is None,
-                lifetime={each.name: each.value for each in described[resource] if each.name in LIFETIME_SETTINGS},
+                lifetime={entry.name: entry.value for entry in described[resource] if entry.name in LIFETIME_SETTINGS},
                 stamp=zlib.crc32(f"{topic.topic_id}/{folders[topic.name]}".encode()) >> 1,
             )
             for topic, resource in zip(topics, resources, strict=True)
@@ -347,7 +358,7 @@ async def _describe(
         share_groups=share_groups,
         acls=await _acls(admin),
         quotas=[quota._asdict() for quota in await admin.describe_client_quotas()],
-        users=sorted({each.user for each in await admin.describe_user_scram_credentials()}),
+        users=sorted({credential.user for credential in await admin.describe_user_scram_credentials()}),
     )
 
 
@@ -363,7 +374,10 @@ async def _with_group_settings(admin: AsyncAdmin, now: Manifest, before: Manifes
 async def _offsets(
     admin: AsyncAdmin, topics: Collection[str]
 ) -> tuple[dict[str, list[tuple[str, int, int]]], dict[str, list[ShareRow]]]:
-    """:raises KafkaError: some group has no coordinator. Left out, it would lose its offsets of earlier backups, too"""
+    """Returns what consumer groups and share groups have stored for these topics.
+
+    :raises KafkaError: some group has no coordinator. Left out, it would lose its offsets of earlier backups, too
+    """
     groups, share_groups = {}, {}
     for listing in await admin.list_consumer_groups(complete=True):
         if listing.type == SHARE:
@@ -371,14 +385,14 @@ async def _offsets(
                 share_groups[listing.group_id] = stored
             continue
         offsets = await admin.list_consumer_group_offsets(listing.group_id)
-        rows = [(name, number, each.offset) for (name, number), each in offsets.items() if name in topics]
+        rows = [(name, number, committed.offset) for (name, number), committed in offsets.items() if name in topics]
         if rows:
             groups[listing.group_id] = sorted(rows)
     return groups, share_groups
 
 
 def _changed(entries: list[ConfigEntry], source: str) -> dict[str, str]:
-    """The settings that come from there, without those for moves and copies that are in progress."""
+    """Returns the settings that have this source, without those for moves and copies that are in progress."""
     own = (entry for entry in entries if entry.source == source and entry.name != COPY_OF)
     return {entry.name: entry.value for entry in own if _THROTTLED not in entry.name}
 
@@ -427,8 +441,8 @@ async def _repair(
         save(replace(repaired, sizes_bytes=()))  # they change now
 
     repaired, lost = await repair(archive, known, topic, consumer, read, save_repaired)
-    copied.repaired += [each.describe(topic.name) for each in repaired]
-    copied.lost += [each.describe(topic.name) for each in lost]
+    copied.repaired += [damage.describe(topic.name) for damage in repaired]
+    copied.lost += [damage.describe(topic.name) for damage in lost]
 
 
 async def _copy_scheduled(
@@ -442,7 +456,7 @@ async def _copy_scheduled(
     offsets = count(first_offset := files.free_offset())
     try:
         for topic in sources:
-            partitions = [TopicPartition(topic.name, each.partition) for each in topic.partitions]
+            partitions = [TopicPartition(topic.name, info.partition) for info in topic.partitions]
             ends = await consumer.beginning_offsets(partitions)
             for _ in range(_ROUNDS_MAX):
                 done, ends, left_out = ends, await consumer.end_offsets(partitions), Copied()
@@ -471,9 +485,9 @@ async def _copy(
 
     :raises UnknownTopicOrPartitionError: the topic was deleted meanwhile
     """
-    partitions = [TopicPartition(topic.name, each.partition) for each in topic.partitions if each.leader is not None]
+    partitions = [TopicPartition(topic.name, info.partition) for info in topic.partitions if info.leader is not None]
     copied.skipped += [
-        f"{topic.name}-{each.partition}: it has no leader" for each in topic.partitions if each.leader is None
+        f"{topic.name}-{info.partition}: it has no leader" for info in topic.partitions if info.leader is None
     ]
     starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
     files: dict[TopicPartition, ArchivedPartition] = {}
@@ -503,7 +517,9 @@ async def _copy(
     finally:
         for archived in files.values():
             archived.abandon()
-    return [range(starts[each], ends[each]) for each in sorted(partitions)], any(number > 0 for number in gaps.values())
+    return [range(starts[partition], ends[partition]) for partition in sorted(partitions)], any(
+        number > 0 for number in gaps.values()
+    )
 
 
 async def read_range(
@@ -541,7 +557,9 @@ async def read_range(
             else:  # perhaps for ever
                 await _check_exists(admin, topic)
                 if monotonic() - moved_s > SILENT_S_MAX:
-                    copied.skipped += [f"{each}: its leader has sent nothing for {SILENT_S_MAX} s" for each in left]
+                    copied.skipped += [
+                        f"{partition}: its leader has sent nothing for {SILENT_S_MAX} s" for partition in left
+                    ]
                     return
             for partition, records in polled.items():
                 for record in records:
@@ -567,7 +585,10 @@ async def _follow_retention(consumer: AsyncConsumer, ends: Mapping[TopicPartitio
 
 
 async def _check_exists(admin: AsyncAdmin, topic: TopicInfo) -> None:
-    """:raises UnknownTopicOrPartitionError: the topic was deleted, and perhaps created again"""
+    """Checks that the topic still exists with the same id.
+
+    :raises UnknownTopicOrPartitionError: the topic was deleted, and perhaps created again
+    """
     (now,) = await admin.describe_topics([topic.name])
     if now.topic_id != topic.topic_id:
         raise UnknownTopicOrPartitionError("it was deleted and created again during the backup")

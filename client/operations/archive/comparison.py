@@ -24,7 +24,8 @@ _POLL_MS: Final = 100
 async def compare(
     archive: Archive, before: Manifest | None, consumer: AsyncConsumer, topics: list[TopicInfo]
 ) -> tuple[set[str], dict[str, KafkaError]]:
-    """The ids of the topics that no longer have what was copied of them last, and why others cannot be compared.
+    """Returns the ids of the topics that no longer have what was copied of them last, and why others cannot be
+    compared.
 
     The consumer must have `auto_offset_reset="none"`.
     """
@@ -44,9 +45,9 @@ async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncC
     """Compares the last record of each partition. Where there is none to compare, its leader epoch decides: compaction
     may have removed it, or the new history has a marker or an aborted record in its place."""
     lasts = {
-        TopicPartition(topic.name, each.partition): last
-        for each in topic.partitions
-        if each.leader is not None and (last := archive.partition_of(known, each.partition).last_record()) is not None
+        TopicPartition(topic.name, info.partition): last
+        for info in topic.partitions
+        if info.leader is not None and (last := archive.partition_of(known, info.partition).last_record()) is not None
     }
     if not lasts:
         return False
@@ -55,10 +56,12 @@ async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncC
     if any(ends[partition] <= last.offset for partition, (last, _) in lasts.items()):
         return True
     offsets = {partition: last.offset for partition, (last, _) in lasts.items() if starts[partition] <= last.offset}
-    found = await _records_at(consumer, offsets)
-    if any(content_of(record) != content_of(lasts[partition][0]) for partition, record in found.items()):
+    records = await _records_at(consumer, offsets)
+    if any(content_of(record) != content_of(lasts[partition][0]) for partition, record in records.items()):
         return True
-    return await _have_diverged(consumer, {partition: lasts[partition] for partition in offsets.keys() - found.keys()})
+    return await _have_diverged(
+        consumer, {partition: lasts[partition] for partition in offsets.keys() - records.keys()}
+    )
 
 
 async def _records_at(consumer: AsyncConsumer, offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, Any]:
@@ -66,18 +69,18 @@ async def _records_at(consumer: AsyncConsumer, offsets: Mapping[TopicPartition, 
     consumer.assign(list(offsets))
     for partition, offset in offsets.items():
         consumer.seek(partition, offset)
-    found, left, moved_s = {}, set(offsets), monotonic()
+    by_partition, left, moved_s = {}, set(offsets), monotonic()
     while left:
         for partition, (record, *_) in (await consumer.poll(_POLL_MS, 1)).items():
             if record.offset == offsets[partition]:
-                found[partition] = record
+                by_partition[partition] = record
         for partition in tuple(left):
             if await consumer.position(partition) > offsets[partition]:
                 left.discard(partition)
                 consumer.pause(partition)
                 moved_s = monotonic()
         _check_silence(moved_s)
-    return found
+    return by_partition
 
 
 async def _have_diverged(consumer: AsyncConsumer, lasts: Mapping[TopicPartition, tuple[DecodedRecord, int]]) -> bool:
@@ -103,5 +106,5 @@ def _check_silence(since_s: float) -> None:
 
 
 def content_of(record: Any) -> tuple[object, ...]:
-    """What two copies of a record have in common."""
+    """Returns what two copies of a record have in common."""
     return record.offset, record.timestamp, record.key, record.value

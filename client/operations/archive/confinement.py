@@ -22,14 +22,20 @@ _JUNCTION: Final = 0xA0000003
 
 
 def check_names(folder: str, files: Iterable[str]) -> None:
-    """:raises ValueError: no backup gives this name to the folder of a topic, or to a file of records"""
+    """Checks the names of a topic's folder and files.
+
+    :raises ValueError: no backup gives this name to the folder of a topic, or to a file of records
+    """
     for name, form in ((folder, _FOLDER_NAME), *((file, _FILE_NAME) for file in files)):
         if not form.fullmatch(name):
             raise ValueError(f"{name!r} is not the name of one of its files")
 
 
 def check_plain(*paths: Path) -> None:
-    """:raises KafkaConfigurationError: one of them is a link, a pipe or a device. They need not exist."""
+    """Checks that the paths are ordinary files or directories.
+
+    :raises KafkaConfigurationError: one of them is a link, a pipe or a device. They need not exist.
+    """
     for path in paths:
         try:
             status = path.lstat()
@@ -43,7 +49,7 @@ def check_plain(*paths: Path) -> None:
 
 
 def check_tree(folder: Path) -> None:
-    """`check_plain` for a directory and everything in it."""
+    """Applies `check_plain` to a directory and everything in it."""
     check_plain(folder)
     for parent, folders, files in os.walk(folder):
         check_plain(*(Path(parent, name) for name in (*folders, *files)))

@@ -32,7 +32,7 @@ async def repair(
     """
     repaired: list[Damage] = []
     lost: list[Damage] = []
-    for number in (each.partition for each in topic.partitions if each.leader is not None):
+    for number in (info.partition for info in topic.partitions if info.leader is not None):
         partition, files = TopicPartition(topic.name, number), archive.partition_of(known, number)
         for path, data, parts in files.scan():
             if all(isinstance(part, IntactBatch) for part in parts):
@@ -59,7 +59,7 @@ async def repair(
                 is_compacted = "compact" in known.lifetime.get("cleanup.policy", "")
                 known = replace(
                     known.with_file_end(number, path.name, writer.end_offset_written),
-                    lost=[*known.lost, *(each for each in lost_here if each not in known.lost)],
+                    lost=[*known.lost, *(damage for damage in lost_here if damage not in known.lost)],
                     may_lack_deletions=known.may_lack_deletions or (is_compacted and has_gaps),
                 )
                 save(known)

@@ -60,7 +60,7 @@ async def restore(
     if missing:
         raise KafkaConfigurationError(f"the backup in {folder} has no topic {', '.join(sorted(missing))}")
     chosen = _chosen(manifest, topics, with_schemas)
-    if alone := [each.name for each in manifest.topics if each.name in topics and BINDING in each.settings]:
+    if alone := [topic.name for topic in manifest.topics if topic.name in topics and BINDING in topic.settings]:
         raise KafkaConfigurationError(f"{alone[0]} has delayed records, which come back with their topic; name that")
     reading: dict[str, Any] = {"client_id": "klamm-restore", **settings, **READING}
     async with AsyncAdmin(**settings) as admin, AsyncConsumer(**reading) as consumer:
@@ -70,13 +70,15 @@ async def restore(
         await _check_groups(admin, manifest, missing)
         ladders = await _ladders(admin, manifest, chosen, there)
         checked = [*chosen, *ladders.values()]
-        damage = [(each, parts[each.name].damage if each.name in parts else archive.damage(each)) for each in checked]
+        damage = [
+            (topic, parts[topic.name].damage if topic.name in parts else archive.damage(topic)) for topic in checked
+        ]
         restored = Restored(
             incomplete=[topic.name for topic in checked if not topic.is_complete],
             has_old_offsets=any(topic.has_old_offsets for topic in chosen),
             lack_files=[topic.name for topic in checked if archive.lacks_files(topic)],
             may_lack_deletions=[topic.name for topic in chosen if topic.may_lack_deletions],
-            left_out=[each.describe(topic.name) for topic, found in damage for each in found],
+            left_out=[loss.describe(topic.name) for topic, losses in damage for loss in losses],
             manifest_damage=archive.manifest_damage,
         )
         differing = await _differing_settings(admin, manifest)
@@ -135,8 +137,10 @@ async def _ladders(
     """
     names, ids = {topic.topic_id: topic.name for topic in chosen}, {str(topic.topic_id) for topic in there.values()}
     by_age = sorted(manifest.topics, key=lambda topic: topic.complete_at or "")
-    newest = {names[bound]: each for each in by_age if (bound := each.settings.get(BINDING)) and bound in names}
-    ladders = {name: each for name, each in newest.items() if not {each.topic_id, each.settings[BINDING]} <= ids}
+    newest = {names[bound]: ladder for ladder in by_age if (bound := ladder.settings.get(BINDING)) and bound in names}
+    ladders = {
+        name: ladder for name, ladder in newest.items() if not {ladder.topic_id, ladder.settings[BINDING]} <= ids
+    }
     for name in ladders:
         if await admin.count_scheduled([name]) != 0:
             raise KafkaConfigurationError(
@@ -154,13 +158,16 @@ async def _in_use(consumer: AsyncConsumer, there: Mapping[str, TopicInfo]) -> li
 
 
 async def _differing_settings(admin: AsyncAdmin, manifest: Manifest) -> dict[str, str]:
-    """The cluster-wide settings of the backup for which this cluster has other values."""
+    """Returns the cluster-wide settings of the backup for which this cluster has other values."""
     here = await _broker_settings(admin, "")
     return {name: value for name, value in manifest.settings.items() if here.get(name) != value}
 
 
 async def _broker_settings(admin: AsyncAdmin, name: str) -> dict[str, str]:
-    """:raises ClusterAuthorizationFailedError: the user may not see them"""
+    """Returns the settings of a broker, or for an empty name those of the whole cluster.
+
+    :raises ClusterAuthorizationFailedError: the user may not see them
+    """
     resource = ConfigResource(ConfigResourceType.BROKER, name)
     try:
         return {entry.name: entry.value for entry in (await admin.describe_configs([resource]))[resource]}
@@ -171,7 +178,7 @@ async def _broker_settings(admin: AsyncAdmin, name: str) -> dict[str, str]:
 
 
 async def _may_have_topics(admin: AsyncAdmin, visible: Iterable[TopicInfo]) -> bool:
-    """True if the cluster has topics, or has ACLs that may hide them from this user."""
+    """Returns True if the cluster has topics, or has ACLs that may hide them from this user."""
     if not all(topic.is_internal for topic in visible):
         return True
     try:
@@ -187,7 +194,7 @@ async def _may_have_topics(admin: AsyncAdmin, visible: Iterable[TopicInfo]) -> b
 async def _with_lifetime(
     admin: AsyncAdmin, topics: list[ArchivedTopic], on_progress: Callable[[str], None]
 ) -> list[ArchivedTopic]:
-    """Topics get the retention and cleanup policy that they had as their own, if a broker has other defaults.
+    """Returns the topics with their old retention and cleanup policy set, where a broker has other defaults.
 
     In a cluster without a bucket, a tiered topic keeps all its records on the disks.
     """
@@ -198,12 +205,12 @@ async def _with_lifetime(
         return {
             name: value
             for name, value in topic.lifetime.items()
-            if any(each.get(f"log.{name}") != value for each in defaults)
+            if any(of_broker.get(f"log.{name}") != value for of_broker in defaults)
         }
 
     def own(topic: ArchivedTopic) -> dict[str, str]:
         settings = {**differing(topic), **topic.settings}
-        has_bucket = all(each.get("remote.log.storage.system.enable") == "true" for each in defaults)
+        has_bucket = all(of_broker.get("remote.log.storage.system.enable") == "true" for of_broker in defaults)
         if not has_bucket and settings.pop("remote.storage.enable", None) == "true":
             on_progress(f"{topic.name}: it is not tiered here, because the cluster has no bucket")
         return settings
@@ -212,7 +219,10 @@ async def _with_lifetime(
 
 
 async def _check_groups(admin: AsyncAdmin, manifest: Manifest, topics: Collection[str]) -> None:
-    """:raises KafkaConfigurationError: a group with offsets in one of these topics has members"""
+    """Checks that the offsets of the saved groups can be restored.
+
+    :raises KafkaConfigurationError: a group with offsets in one of these topics has members
+    """
     saved: dict[str, Sequence[Sequence[Any]]] = {**manifest.groups, **manifest.share_groups}
     wanted = [group_id for group_id, rows in saved.items() if any(row[0] in topics for row in rows)]
     known = {listing.group_id for listing in await admin.list_consumer_groups(complete=bool(wanted))}
@@ -239,11 +249,17 @@ async def _restore_groups(
     """
     for group_id, rows in manifest.groups.items():
         saved = {TopicPartition(topic, partition): offset for topic, partition, offset in rows}
-        offsets = {each: min(max(at, logs[each].start), logs[each].stop) for each, at in saved.items() if each in logs}
+        offsets = {
+            partition: min(max(at, logs[partition].start), logs[partition].stop)
+            for partition, at in saved.items()
+            if partition in logs
+        }
         if any(partition.topic not in missing for partition in offsets):
             committed = await admin.list_consumer_group_offsets(group_id)
             offsets = {
-                each: offset for each, offset in offsets.items() if each.topic in missing or each not in committed
+                partition: offset
+                for partition, offset in offsets.items()
+                if partition.topic in missing or partition not in committed
             }
         if offsets:
             await admin.alter_consumer_group_offsets(group_id, offsets)

@@ -46,7 +46,10 @@ async def restore_quotas(admin: AsyncAdmin, manifest: Manifest, restored: Restor
 
 
 async def _missing_acls(admin: AsyncAdmin, manifest: Manifest, restored: Restored) -> list[AccessControlEntry]:
-    """Empty, with a note in `restored`, if the cluster has no authorizer."""
+    """Returns the saved ACLs that the cluster lacks.
+
+    If it has no authorizer, the list is empty and `restored` gets a note.
+    """
     try:
         there = set(await admin.describe_acls()) if manifest.acls else set()
     except KafkaError as error:
@@ -72,7 +75,9 @@ async def _restore_users(
     password at the last backup get none, because the saved credentials can be older than that backup.
     """
     there = await _users(admin)
-    missing = [each for each in credentials if each.user in manifest.users and each.user not in there]
+    missing = [
+        credential for credential in credentials if credential.user in manifest.users and credential.user not in there
+    ]
     await admin.import_scram_credentials(missing)
     back = {credential.user for credential in missing}
     restored.passwords = len(back)
@@ -81,7 +86,7 @@ async def _restore_users(
 
 
 async def _users(admin: AsyncAdmin) -> set[str]:
-    return {each.user for each in await admin.describe_user_scram_credentials()}
+    return {credential.user for credential in await admin.describe_user_scram_credentials()}
 
 
 def _user_in_words(user: str) -> str:

@@ -36,7 +36,7 @@ class DamagedPart(NamedTuple):
 
 
 def belongs_to(header: RecordBatchHeader, owner_id: int) -> bool:
-    """False for a batch of another partition. An `owner_id` of -1 accepts every batch."""
+    """Returns False for a batch of another partition. An `owner_id` of -1 accepts every batch."""
     return owner_id in (NONE_ID, header.producer_id)
 
 
@@ -45,7 +45,7 @@ def scan_file(
 ) -> list[IntactBatch | DamagedPart]:
     """Returns the parts of a file, in order. `end_offset` follows its last record, if the backup has noted that."""
     limit = next_file_offset if end_offset is None else end_offset
-    found = [
+    batches = [
         batch
         for batch in _checked_batches(data)
         if first_offset <= batch.header.base_offset and (limit is None or batch.header.next_offset <= limit)
@@ -53,9 +53,9 @@ def scan_file(
     ]
     parts: list[IntactBatch | DamagedPart] = []
     position, offset = 0, first_offset
-    for index, batch in enumerate(found):
+    for index, batch in enumerate(batches):
         header = batch.header
-        following = found[index + 1].header.base_offset if index + 1 < len(found) else header.next_offset
+        following = batches[index + 1].header.base_offset if index + 1 < len(batches) else header.next_offset
         is_too_high = offset < header.base_offset and offset <= following < header.next_offset
         if header.base_offset < offset or is_too_high:
             continue

@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
 
 def is_bound_to_offset(key: bytes | None) -> bool:
-    """True for the key of a registry's record that is void at any other offset."""
+    """Returns True for the key of a registry's record that is void at any other offset."""
     return {"keytype", "seq"} <= _fields(key).keys()
 
 
 def is_schema_log(archive: Archive, topic: ArchivedTopic) -> bool:
-    """True for the topic of a registry, also if it has another name than the usual one."""
+    """Returns True for the topic of a registry, also if it has another name than the usual one."""
     if topic.partitions != 1:
         return False
     first = next(archive.partition_of(topic, 0).records(), None)

@@ -34,7 +34,7 @@ async def read_group_settings(admin: AsyncAdmin) -> dict[str, Mapping[str, str]]
         except GroupAuthorizationFailedError as error:
             raise GroupAuthorizationFailedError(f"{error}; that takes DescribeConfigs on the group") from None
         for resource, entries in described.items():
-            settings[resource.name] = {each.name: each.value for each in entries if each.source == "GROUP"}
+            settings[resource.name] = {entry.name: entry.value for entry in entries if entry.source == "GROUP"}
     return {name: own for name, own in settings.items() if own}
 
 

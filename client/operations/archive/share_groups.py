@@ -18,7 +18,7 @@ ShareRow = tuple[str, int, int, list[list[int]]]
 
 
 async def read_share_group(admin: AsyncAdmin, group_id: str, topics: Collection[str]) -> list[ShareRow]:
-    """What the group has stored of these topics.
+    """Returns what the group has stored of these topics.
 
     :raises KafkaError: its coordinator does not answer
     """
@@ -27,14 +27,17 @@ async def read_share_group(admin: AsyncAdmin, group_id: str, topics: Collection[
     except GroupIdNotFoundError:  # it was just deleted
         return []
     return sorted(
-        (topic, number, start_offset, [list(map(int, each)) for each in ranges])
+        (topic, number, start_offset, [list(map(int, span)) for span in ranges])
         for (topic, number), (start_offset, ranges) in snapshots.items()
         if topic in topics
     )
 
 
 def snapshot_of(row: ShareRow) -> ShareSnapshot:
-    """:raises TypeError, ValueError: the row has another shape"""
+    """Returns the snapshot that a row of the manifest holds.
+
+    :raises TypeError, ValueError: the row has another shape
+    """
     _, _, start_offset, ranges = row
     return ShareSnapshot(
         int(start_offset),
@@ -44,8 +47,8 @@ def snapshot_of(row: ShareRow) -> ShareSnapshot:
 
 def cut_off(snapshot: ShareSnapshot, end_offset: int) -> ShareSnapshot:
     """Forgets the jobs from this offset on: the backup lacks them, and new jobs will get their offsets. Pure."""
-    ranges = (each._replace(last_offset=min(each.last_offset, end_offset - 1)) for each in snapshot.ranges)
-    kept = tuple(each for each in ranges if each.first_offset < end_offset)
+    ranges = (span._replace(last_offset=min(span.last_offset, end_offset - 1)) for span in snapshot.ranges)
+    kept = tuple(span for span in ranges if span.first_offset < end_offset)
     return ShareSnapshot(min(snapshot.start_offset, end_offset), kept)
 
 
@@ -57,7 +60,7 @@ async def restore_share_groups(
     restored: Restored,
 ) -> None:
     """Restores the state of share groups. In topics that were not `missing`, a group keeps the state that it has."""
-    known = {each.group_id for each in await admin.list_share_groups(complete=True)} if saved else set()
+    known = {group.group_id for group in await admin.list_share_groups(complete=True)} if saved else set()
     for group_id, rows in saved.items():
         there = await admin.list_share_group_offsets(group_id) if group_id in known else {}
         snapshots = {

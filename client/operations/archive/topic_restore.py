@@ -38,7 +38,7 @@ class TopicRestore:
         self._archive, self._topic, self._admin = archive, topic, admin
         self._files = {TopicPartition(topic.name, n): archive.partition_of(topic, n) for n in range(topic.partitions)}
         self._has_schemas, self._must_be_empty = is_schema_log(archive, topic), False
-        self.logs: Final = {each: archive.offsets(topic, each.partition) for each in self._files}
+        self.logs: Final = {name: archive.offsets(topic, name.partition) for name in self._files}
         self.damage: Final = archive.damage(topic)
         # The name stays when the backup grows. It changes after a repair, because skipped records cannot be added.
         self._source = f"{RESTORE_PREFIX}{topic.folder}/{zlib.crc32(repr(self.damage).encode(), topic.stamp):08x}"
@@ -47,14 +47,14 @@ class TopicRestore:
         self._codec = {"producer": "gzip", "uncompressed": None}.get(named, named)
 
     async def is_needed(self, there: TopicInfo, consumer: AsyncConsumer) -> bool:
-        """True if the cluster's topic never had records, or an interrupted restore has left it.
+        """Returns True if the cluster's topic never had records, or an interrupted restore has left it.
 
         :raises KafkaConfigurationError: it has other, more or fewer records than the backup, or other partitions
         """
         if len(there.partitions) != len(self.logs):
             raise self._refusal(f"with {len(there.partitions)} partitions, but the backup has {len(self.logs)}")
         ends = await self._offsets(LATEST)
-        is_longer = any(ends[each] > log.stop for each, log in self.logs.items())
+        is_longer = any(ends[partition] > log.stop for partition, log in self.logs.items())
         if source := (await read_topic_settings(self._admin, there.name)).get(COPY_OF):
             if source != self._source or is_longer or await self._count_common(there, consumer, ends) is None:
                 raise self._refusal(f"as a copy of something else ({source})")
@@ -74,7 +74,7 @@ class TopicRestore:
             return False  # the backup has no schemas, so those of the cluster are no conflict
         elif is_longer or await self._count_common(there, consumer, ends) is None:
             raise self._refusal("and has other records")
-        if any(ends[each] < log.stop for each, log in self.logs.items()):
+        if any(ends[partition] < log.stop for partition, log in self.logs.items()):
             raise self._refusal("and lacks the newest records of the backup, which cannot be added at their offsets")
         return False
 
@@ -90,7 +90,7 @@ class TopicRestore:
         else:
             await self._alter(as_copy)
         try:
-            if any([await self._end(each, there.topic_id) for each in self.logs]) and self._must_be_empty:
+            if any([await self._end(partition, there.topic_id) for partition in self.logs]) and self._must_be_empty:
                 raise self._refusal("and has just got records from a producer")
         except (KafkaConfigurationError, ClusterAuthorizationFailedError):
             if is_new or self._must_be_empty:  # nothing was restored, so producers must not stay locked out
@@ -105,17 +105,19 @@ class TopicRestore:
         return sum(counts)
 
     async def loses_records(self) -> bool:
-        """True if the topic has already lost its first records again, or they are older or more than it keeps."""
+        """Returns True if the topic has already lost its first records again, or they are older or more than it keeps."""
         settings = await read_topic_settings(self._admin, self._topic.name)
         if "delete" not in settings["cleanup.policy"]:
             return False
-        if any(start > self.logs[each].start for each, start in (await self._offsets(EARLIEST)).items()):
+        if any(start > self.logs[partition].start for partition, start in (await self._offsets(EARLIEST)).items()):
             return True
         retention_ms, retention_bytes = int(settings["retention.ms"]), int(settings["retention.bytes"])
         if any(0 <= retention_bytes < files.size_bytes() for files in self._files.values()):
             return True
         firsts = (next(files.records(), None) for files in self._files.values())
-        return retention_ms >= 0 and any(each and each.timestamp < time.time() * 1000 - retention_ms for each in firsts)
+        return retention_ms >= 0 and any(
+            first and first.timestamp < time.time() * 1000 - retention_ms for first in firsts
+        )
 
     async def send_delayed(self, ladder: ArchivedTopic, settings: dict[str, Any]) -> int:
         """Sends the records of a ladder to the topic's inbox, as a producer with these settings. Returns how many."""
@@ -135,7 +137,7 @@ class TopicRestore:
                 if records := without_lost_races(saved, self._topic) if self._has_schemas else saved:
                     batches = b"".join(_batches_of(records, batch_bytes, compression_number(self._codec)))
                     end = await self._admin.append_copy(partition, topic_id, end, batches, start_offset=log.start)
-                    count += sum(each.offset < end for each in records)
+                    count += sum(record.offset < end for record in records)
                     if end != records[-1].offset + 1:
                         break  # a new leader has only a part of them, so go on from its end
             else:
@@ -156,7 +158,7 @@ class TopicRestore:
             saved, begins = files.records(since=begin), {name: begin} if end else {}
             async for record in read_range(self._admin, consumer, there, begins, {name: end}, left_out):
                 if not any(record.offset in offsets for offsets in lost):
-                    twin = next((each for each in saved if each.offset >= record.offset), None)
+                    twin = next((archived for archived in saved if archived.offset >= record.offset), None)
                     if twin is None or content_of(twin) != content_of(record):
                         return None
                     count += 1
@@ -176,8 +178,8 @@ class TopicRestore:
         await self._admin.alter_configs([ConfigResource("TOPIC", self._topic.name, settings)])
 
     async def _offsets(self, timestamp: int) -> dict[TopicPartition, int]:
-        found = await self._admin.list_offsets(dict.fromkeys(self.logs, timestamp))
-        return {partition: each.offset if each else 0 for partition, each in found.items()}
+        offsets = await self._admin.list_offsets(dict.fromkeys(self.logs, timestamp))
+        return {partition: entry.offset if entry else 0 for partition, entry in offsets.items()}
 
     def _refusal(self, why: str) -> KafkaConfigurationError:
         return KafkaConfigurationError(f"the topic {self._topic.name} exists {why}; delete it first, or leave it out")

@@ -126,29 +126,29 @@ class ClusterStatus:
     @property
     def problems(self) -> list[str]:
         """The reasons why the cluster is not healthy."""
-        found = [
+        problems = [
             f"{node.node} is {node.process}" for node in (*self.nodes, *self.registries) if node.process != RUNNING
         ]
-        found += self.registry_problems
+        problems += self.registry_problems
         reported = self.reported
         if self.active_controller is None:
-            found.append("there is no active controller")
+            problems.append("there is no active controller")
             reported = replace(reported, unheard_brokers=())  # to wait for them would not help
         if self.topics is None:
-            return [*found, "no broker responds", *fault_lines(reported)]
+            return [*problems, "no broker responds", *fault_lines(reported)]
         running = [node for node in self.nodes if node.process == RUNNING]
         controllers = [node for node in running if node.role == CONTROLLER]
-        found += [f"{node.node} does not respond" for node in controllers if node.voter is None]
-        found += [
+        problems += [f"{node.node} does not respond" for node in controllers if node.voter is None]
+        problems += [
             f"{node.node} does not vote: it is still catching up, or it lost its data (see `{_readmit_command(node)}`)"
             for node in controllers
             if node.voter is False
         ]
-        found += [f"{node.node} is fenced" for node in running if node.fenced]
-        found += [
+        problems += [f"{node.node} is fenced" for node in running if node.fenced]
+        problems += [
             f"the disk of {node.node} is full, so that clients cannot write" for node in running if node.disk == "full"
         ]
-        found += [
+        problems += [
             f"{node.node} is not registered with the controllers"
             for node in running
             if node.fenced is None and node.role != CONTROLLER
@@ -156,10 +156,10 @@ class ClusterStatus:
         offline = sum(bool(topic.offline) for topic in self.topics)
         under_replicated = sum(bool(topic.under_replicated) for topic in self.topics)
         if offline:
-            found.append(f"{offline} of {len(self.topics)} topics have partitions without a leader")
+            problems.append(f"{offline} of {len(self.topics)} topics have partitions without a leader")
         if under_replicated:
-            found.append(f"{under_replicated} of {len(self.topics)} topics have under-replicated partitions")
-        return [*found, *fault_lines(reported)]
+            problems.append(f"{under_replicated} of {len(self.topics)} topics have under-replicated partitions")
+        return [*problems, *fault_lines(reported)]
 
     @property
     def notes(self) -> list[str]:
@@ -249,7 +249,10 @@ def wait_until_healthy(
 
 
 def _readmit_command(controller: NodeStatus) -> str:
-    """Only the clusters of `klamm up` have commands for single controllers."""
+    """Returns the command to suggest for readmitting a controller.
+
+    Only the clusters of `klamm up` have commands for single controllers.
+    """
     return "klamm node format --help" if controller.data_folder is None else "klamm controller readmit"
 
 

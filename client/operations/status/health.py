@@ -19,12 +19,12 @@ class Replicated(Protocol):
 
 
 def is_under_replicated(partition: Replicated) -> bool:
-    """True if a replica of the partition is not in sync."""
+    """Returns True if a replica of the partition is not in sync."""
     return len(partition.isr) < len(partition.replicas)
 
 
 def is_under_min_isr(partition: PartitionInfo, min_insync_replicas: int = 1) -> bool:
-    """True if the partition has a leader that refuses writes with acks=all.
+    """Returns True if the partition has a leader that refuses writes with acks=all.
 
     A partition has eligible leader replicas only while its ISR is too small, so that mostly shows without the topic's
     setting. But a change of the setting clears them, so pass it if it is known.
@@ -34,5 +34,5 @@ def is_under_min_isr(partition: PartitionInfo, min_insync_replicas: int = 1) -> 
 
 
 def is_majority(count: int, voters: int) -> bool:
-    """True if this many controllers of a quorum can elect an active one."""
+    """Returns True if this many controllers of a quorum can elect an active one."""
     return 2 * count > voters

@@ -32,7 +32,7 @@ def outages(
     # Without an active controller the metadata is stale, so it says nothing reliable about partitions.
     if lost := _lost_quorum(cluster.controller_id, controllers, combined):
         return [lost]
-    return list(_partition_outages(partitions, {each.broker_id for each in cluster.brokers if not each.fenced}))
+    return list(_partition_outages(partitions, {broker.broker_id for broker in cluster.brokers if not broker.fenced}))
 
 
 def _lost_quorum(active: int | None, controllers: Mapping[int, str | None], combined: Collection[int]) -> str | None:
@@ -47,15 +47,15 @@ def _lost_quorum(active: int | None, controllers: Mapping[int, str | None], comb
 
 
 def _partition_outages(partitions: Sequence[PartitionInfo], alive: Set[int]) -> Iterator[str]:
-    leaderless = [each for each in partitions if each.leader is None]
-    electable = {broker for each in leaderless for broker in each.isr or each.eligible_leader_replicas or each.replicas}
+    leaderless = [partition for partition in partitions if partition.leader is None]
+    electable = {broker for info in leaderless for broker in info.isr or info.eligible_leader_replicas or info.replicas}
     if missing := electable - alive:
         yield (
             f"Bring back {_any_of('broker', missing)}: nobody can write to {_names(leaderless)} or read from there "
             "without a leader."
         )
-    too_few = [each for each in partitions if is_under_min_isr(each)]
-    if missing := {broker for each in too_few for broker in each.replicas} - alive:
+    too_few = [partition for partition in partitions if is_under_min_isr(partition)]
+    if missing := {broker for partition in too_few for broker in partition.replicas} - alive:
         yield (
             f"Bring back {_any_of('broker', missing)}: producers with acks=all cannot write to {_names(too_few)}, "
             "because fewer replicas are in sync than min.insync.replicas asks for."
@@ -63,7 +63,7 @@ def _partition_outages(partitions: Sequence[PartitionInfo], alive: Set[int]) -> 
 
 
 def _names(partitions: Iterable[PartitionInfo]) -> str:
-    return partition_list([f"{each.topic}-{each.partition}" for each in partitions])
+    return partition_list([f"{info.topic}-{info.partition}" for info in partitions])
 
 
 def _any_of(what: str, numbers: Iterable[int]) -> str:

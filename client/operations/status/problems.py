@@ -43,7 +43,7 @@ def line_of(problem: Problem) -> str:
 def of_topic(topic: str, reported: ProblemList) -> ProblemList:
     """Returns what was reported about one topic."""
     lists = (reported.faults, reported.notices, reported.events)
-    faults, notices, events = (tuple(each for each in listed if each.topic == topic) for listed in lists)
+    faults, notices, events = (tuple(problem for problem in listed if problem.topic == topic) for listed in lists)
     return ProblemList(faults, notices, events)
 
 
@@ -83,7 +83,7 @@ def note_lines(reported: ProblemList) -> list[str]:
 
 
 def _lines(problems: Sequence[Problem], left_out: int, what: str) -> list[str]:
-    """One line for each message, because one cause often hits many partitions, or is seen by all controllers."""
+    """Returns one line for each message, because one cause often hits many partitions or all controllers see it."""
     subjects: dict[str, dict[str, None]] = defaultdict(dict)
     for problem in problems:
         subjects[problem.message][subject_of(problem)] = None

@@ -143,8 +143,10 @@ def _broker(broker: BrokerDescription, *, is_responding: bool) -> NodeStatus:
 
 
 def _is_closed(broker: BrokerDescription) -> bool:
-    """True if its listener for gRPC is only for its own machine, and that may be another one than this."""
-    return broker.host == _LOOPBACK and any(each.host not in (_LOOPBACK, "localhost") for each in broker.endpoints)
+    """Returns True if the broker accepts gRPC only from its own machine, which may not be this one."""
+    return broker.host == _LOOPBACK and any(
+        endpoint.host not in (_LOOPBACK, "localhost") for endpoint in broker.endpoints
+    )
 
 
 def _kafka_address(broker: BrokerDescription) -> str | None:

@@ -42,22 +42,22 @@ def write_refusals(
     topic: TopicInfo, settings: Iterable[ConfigEntry], full_brokers: Container[int | None]
 ) -> list[WriteRefusal]:
     """Returns why producers cannot write to the topic now. It is empty if every partition accepts writes."""
-    minimum = next((int(each.value) for each in settings if each.name == "min.insync.replicas"), 1)
+    minimum = next((int(entry.value) for entry in settings if entry.name == "min.insync.replicas"), 1)
     refusing = {
-        "read_only_copy": [each.partition for each in topic.partitions if topic.is_copy],
-        "no_leader": [each.partition for each in topic.partitions if each.leader is None],
-        "disk_full": [each.partition for each in topic.partitions if each.leader in full_brokers],
-        "not_enough_replicas": [each.partition for each in topic.partitions if is_under_min_isr(each, minimum)],
+        "read_only_copy": [info.partition for info in topic.partitions if topic.is_copy],
+        "no_leader": [info.partition for info in topic.partitions if info.leader is None],
+        "disk_full": [info.partition for info in topic.partitions if info.leader in full_brokers],
+        "not_enough_replicas": [info.partition for info in topic.partitions if is_under_min_isr(info, minimum)],
     }
-    found = []
+    refusals = []
     for reason, numbers in refusing.items():
         if numbers:
             writes = "Writes with acks=all" if reason == "not_enough_replicas" else "Writes"
             names = partition_list([f"{topic.name}-{number}" for number in numbers])
-            found.append(WriteRefusal(reason, numbers, f"{writes} to {names} are refused: {_REASONS[reason]}."))
-    return found
+            refusals.append(WriteRefusal(reason, numbers, f"{writes} to {names} are refused: {_REASONS[reason]}."))
+    return refusals
 
 
 def may_be_tiered(settings: Iterable[ConfigEntry]) -> bool:
-    """False if the settings of a topic show that it is not worth asking for its tiers."""
-    return any(each.name == "remote.storage.enable" and each.value == "true" for each in settings)
+    """Returns True if the settings of a topic enable tiering, so that it is worth asking for its tiers."""
+    return any(entry.name == "remote.storage.enable" and entry.value == "true" for entry in settings)

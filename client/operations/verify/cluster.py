@@ -59,9 +59,9 @@ async def verify(
         raise KafkaError(str(failed[broker_id]))
 
     walks = [
-        PartitionWalk(PartitionResult(topic.name, each.partition, each.replicas), topic.topic_id.bytes, each.isr, ask)
+        PartitionWalk(PartitionResult(topic.name, info.partition, info.replicas), topic.topic_id.bytes, info.isr, ask)
         for topic in described
-        for each in topic.partitions
+        for info in topic.partitions
     ]
     try:
         await cluster.refresh()

@@ -58,11 +58,14 @@ class Comparison:
                 self._suspects.pop(entry.key_digest, None)
 
     def suspects(self) -> list[Suspect]:
-        """The records that nothing has replaced, in the order of their offsets."""
+        """Returns the records that nothing has replaced, in the order of their offsets."""
         return sorted(suspect for listed in self._suspects.values() for suspect in listed)
 
     def _replace(self, key_digest: int, *, except_on: Collection[int]) -> None:
-        """A later record has this key. It replaces nothing on a replica that lacks it, as after a missed tombstone."""
+        """Clears the suspects that a later record with this key replaces.
+
+        It replaces nothing on a replica that lacks it, as after a missed tombstone.
+        """
         left = [
             suspect._replace(holders=holders)
             for suspect in self._suspects.pop(key_digest, ())

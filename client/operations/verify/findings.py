@@ -81,20 +81,20 @@ class Verification:
         """True if every replica was compared, and all are intact and identical. Damage that was repaired does not
         count.
         """
-        return all(each.ok for each in self.partitions)
+        return all(partition.ok for partition in self.partitions)
 
     @property
     def lines(self) -> list[str]:
         """A sentence for each finding. A broker that could not be asked gets one for all its partitions."""
         missed = Counter(
-            finding for each in self.partitions for finding in each.findings if finding.kind == "not_compared"
+            finding for partition in self.partitions for finding in partition.findings if finding.kind == "not_compared"
         )
         lines = []
-        for each in self.partitions:
-            name = f"{each.topic}-{each.partition}"
-            lines += [f"{name}, {finding}" for finding in each.findings if missed[finding] <= 1]
-            if each.findings_left_out:
-                lines.append(f"{name}, and {count_of(each.findings_left_out, 'more finding')}")
+        for checked in self.partitions:
+            name = f"{checked.topic}-{checked.partition}"
+            lines += [f"{name}, {finding}" for finding in checked.findings if missed[finding] <= 1]
+            if checked.findings_left_out:
+                lines.append(f"{name}, and {count_of(checked.findings_left_out, 'more finding')}")
         return [*lines, *(f"{count} partitions, {finding}" for finding, count in missed.items() if count > 1)]
 
     @property
@@ -102,17 +102,21 @@ class Verification:
         """What was compared, and the verdict."""
         if not self.partitions:
             return "Nothing was checked: there is no topic, or none that you may describe."
-        replicas = count_of(sum(len(each.replicas) for each in self.partitions), "replica")
+        replicas = count_of(sum(len(partition.replicas) for partition in self.partitions), "replica")
         partitions = count_of(len(self.partitions), "partition")
         if self.ok:
-            megabytes = sum(each.read_bytes for each in self.partitions) / 1e6
+            megabytes = sum(partition.read_bytes for partition in self.partitions) / 1e6
             return f"Checked {replicas} of {partitions} ({megabytes:,.1f} MB): all are intact and identical."
-        bad = sum(not each.ok for each in self.partitions)
+        bad = sum(not partition.ok for partition in self.partitions)
         return f'Not verified: {bad} of {partitions}. See "Compare the replicas" in docs/internals/durability.md.'
 
     def to_json(self) -> dict[str, Any]:
         """Returns plain values for JSON."""
-        return {"ok": self.ok, "findings": self.lines, "partitions": [asdict(each) for each in self.partitions]}
+        return {
+            "ok": self.ok,
+            "findings": self.lines,
+            "partitions": [asdict(partition) for partition in self.partitions],
+        }
 
 
 def _joined(earlier: Finding, later: Finding) -> Finding | None:

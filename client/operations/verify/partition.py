@@ -164,7 +164,7 @@ class PartitionWalk:
     async def _ask_all(self, first: int, end: int, with_entries: bool = False) -> Responses:
         brokers = tuple(self._replicas)
         responses = await asyncio.gather(*(self._ask_one(broker, first, end, with_entries) for broker in brokers))
-        return {broker: each for broker, each in zip(brokers, responses, strict=True) if each is not None}
+        return {broker: response for broker, response in zip(brokers, responses, strict=True) if response is not None}
 
     async def _ask_one(self, broker: int, first: int, end: int, with_entries: bool) -> DigestReplicaResponse | None:
         """Returns None if the replica cannot answer. It is not asked again then."""
@@ -189,7 +189,7 @@ class PartitionWalk:
         return response
 
     def _note_repair(self, broker: int, first: int, span: DigestReplicaResponse) -> None:
-        """Damage counts as repaired when its offsets can be read."""
+        """Tracks the damage of a replica, which counts as repaired when its offsets can be read."""
         if span.state == SPAN_READ and broker in self._damage and first <= self._damage[broker][0] < span.next_offset:
             self.result.add(Finding("repaired", (broker,), *self._damage.pop(broker)))
         if span.state == SPAN_DAMAGED:

@@ -54,7 +54,7 @@ class DataModel(Model):
     from_json: Callable[[bytes], Any]
 
     def checked_json_encoder(self) -> Callable[[Any], bytes]:
-        """Like `checked_encoder`, for a record that must be JSON."""
+        """Returns an encoder as `checked_encoder` does, for a record that must be JSON."""
         return self.checked_encoder()
 
     @abstractmethod
