@@ -109,10 +109,11 @@ def repeated_methods(path: str) -> list[str]:
 
     def is_repeated(name: str) -> bool:
         method, blocking = getattr(own, name), getattr(other, name, None)
+        pointer = f", like `{other.__name__}.{name}`."
         return (
             inspect.isfunction(method)
             and inspect.isfunction(blocking)
-            and method.__doc__ in (blocking.__doc__, f"Like `{other.__name__}.{name}`.")
+            and (method.__doc__ == blocking.__doc__ or (method.__doc__ or "").endswith(pointer))
             and list(inspect.signature(method).parameters) == list(inspect.signature(blocking).parameters)
         )
 
