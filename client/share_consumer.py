@@ -155,8 +155,10 @@ class ShareConsumer(_ShareConsumerBase, Generic[V, K]):
         return None
 
     def _take(self, deadline: float, *, is_brief: bool) -> Job | None:
-        runtime, waiter = self._runtime, Waiter()
-        taker, timed_out = Taker(threading.current_thread(), waiter.wake), False
+        runtime = self._runtime
+        waiter = Waiter()
+        taker = Taker(threading.current_thread(), waiter.wake)
+        timed_out = False
         try:
             while not runtime.is_stopped and not timed_out:
                 if (delivery := runtime.take(taker)) is not None:
@@ -274,8 +276,10 @@ class AsyncShareConsumer(_ShareConsumerBase, Generic[V, K]):
         return None
 
     async def _take(self, deadline: float, *, is_brief: bool) -> Job | None:
-        runtime, woken = self._runtime, asyncio.Event()
-        taker, timed_out = Taker(asyncio.current_task(), setter_of(woken)), False
+        runtime = self._runtime
+        woken = asyncio.Event()
+        taker = Taker(asyncio.current_task(), setter_of(woken))
+        timed_out = False
         try:
             while not runtime.is_stopped and not timed_out:
                 woken.clear()

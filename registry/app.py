@@ -137,12 +137,14 @@ async def _pieces(result: object) -> AsyncIterator[tuple[bytes | None, bool]]:
         text = result if result is None or isinstance(result, str) else _dump(result)
         yield None if text is None else text.encode(errors="replace"), False
         return
-    piece, separator = bytearray(b"["), b""
+    piece = bytearray(b"[")
+    separator = b""
     async for entry in _each(result) if isinstance(result, list) else result:
         piece += separator + _dump(entry).encode()
         separator = b","
         if len(piece) >= _PIECE_BYTES:
-            body, piece = bytes(piece), bytearray()
+            body = bytes(piece)
+            piece = bytearray()
             yield body, True
     yield bytes(piece + b"]"), False
 
@@ -176,12 +178,15 @@ async def _respond(
 
 
 def _route(scope: Scope) -> tuple[Handler, list[str], str | None]:
-    path, context = scope["raw_path"].decode("latin-1"), None
+    path = scope["raw_path"].decode("latin-1")
+    context = None
     if inner := _IN_CONTEXT.fullmatch(path):
-        context, path = context_named(_decoded(inner[1])), inner[2]
+        context = context_named(_decoded(inner[1]))
+        path = inner[2]
     for pattern, route in _PATTERNS:
         if match := pattern.fullmatch(path):
-            scope["route"], handlers = route, ROUTES[route]
+            scope["route"] = route
+            handlers = ROUTES[route]
             handler = handlers.get("GET" if scope["method"] == "HEAD" else scope["method"])
             if handler is None:
                 raise RegistryError(Code.METHOD_NOT_ALLOWED, f"This path takes {', '.join(handlers)}.")

@@ -19,7 +19,8 @@ class Author(NamedTuple):
 
 def log_registry_change(author: Author, change: Change, *, is_certain: bool) -> None:
     """Logs a change that is stored, or may be. It shows no schema and no metadata."""
-    item, value = change.item, change.value
+    item = change.item
+    value = change.value
     fields: dict[str, object] = {"subject": item.name}
     match item.type:
         case KeyType.SCHEMA:

@@ -39,7 +39,10 @@ def parse(data: bytes) -> Json:
 
 
 def submission(subject: str, body: Json, *, normalize: bool) -> Submission:
-    """Reads a schema. :raises RegistryError"""
+    """Reads a schema.
+
+    :raises RegistryError: a field is missing or not valid
+    """
     code = Code.INVALID_SCHEMA
     text = _field(body, "schema", str, code)
     if not text:
@@ -59,7 +62,10 @@ def submission(subject: str, body: Json, *, normalize: bool) -> Submission:
 
 
 def settings(body: Json) -> Json:
-    """Reads the keys for `/config`, and names them as they are stored. None removes one. :raises RegistryError"""
+    """Reads the keys for `/config`, and names them as they are stored. None removes one.
+
+    :raises RegistryError: a setting is not valid or not supported
+    """
     code = Code.INVALID_CONFIG
     body = {"compatibility": body["compatibilityLevel"]} | body if "compatibilityLevel" in body else body
     _refuse(body, _UNSUPPORTED_SETTINGS, code, "Leave it out.")
@@ -77,7 +83,10 @@ def settings(body: Json) -> Json:
 
 
 def mode(body: Json) -> str:
-    """Reads the key for `/mode`. :raises RegistryError"""
+    """Reads the key for `/mode`.
+
+    :raises RegistryError: the mode is not valid
+    """
     if chosen := _choice(body, "mode", MODES, Code.INVALID_MODE):
         return chosen
     raise RegistryError(Code.INVALID_MODE, f"The body needs the key 'mode', with one of {', '.join(MODES)}.")
@@ -92,7 +101,8 @@ def _references(body: Json) -> tuple[Reference, ...]:
     for entry in listed:
         if not isinstance(entry, dict):
             raise RegistryError(Code.BAD_REQUEST, "Each reference must be an object.")
-        name, subject = _field(entry, "name", str, code), _field(entry, "subject", str, code)
+        name = _field(entry, "name", str, code)
+        subject = _field(entry, "subject", str, code)
         version = _field(entry, "version", int, code)
         if not name or not subject or not version or not LATEST <= version <= NUMBER_MAX:
             raise RegistryError(code, "Each reference needs a 'name', a 'subject' and a 'version' (-1: the latest).")

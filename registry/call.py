@@ -70,7 +70,8 @@ class Call:
     def page(self, entries: list[Entry]) -> list[Entry]:
         """Returns the part of a list that `offset` and `limit` select."""
         try:
-            offset, limit = max(0, int(self.query.get("offset") or 0)), int(self.query.get("limit") or -1)
+            offset = max(0, int(self.query.get("offset") or 0))
+            limit = int(self.query.get("limit") or -1)
         except ValueError:
             raise RegistryError(Code.BAD_REQUEST, "'offset' and 'limit' must be whole numbers.") from None
         return entries[offset:] if limit < 0 else entries[offset : offset + limit]
@@ -145,7 +146,8 @@ class Call:
         return await self.store.write(decide, self._author("" if is_operator else self._scope.get(CLIENT, "")))
 
     def _author(self, owner: str = "") -> Author:
-        caller, client = self._scope.get(CALLER), self._scope.get("client")
+        caller = self._scope.get(CALLER)
+        client = self._scope.get("client")
         return Author(ANONYMOUS if caller is None else caller.principal, client[0] if client else "", owner)
 
     async def require_references(self, context: str, content: Content) -> None:
@@ -218,7 +220,10 @@ class Call:
 
 
 def version_number(text: str) -> int:
-    """Reads the version in a path. :raises RegistryError"""
+    """Reads the version in a path.
+
+    :raises RegistryError: the version is not valid
+    """
     if text.lower() in ("latest", "-1"):
         return LATEST
     if text.isascii() and text.isdigit() and len(text) <= 10 and 1 <= int(text) <= NUMBER_MAX:

@@ -30,7 +30,8 @@ def judge(state: State, answers: Answers, subject: str, content: Content, only: 
     olds = olds[::-1] if level.endswith("_TRANSITIVE") else olds[-1:]
     if not directions or not olds:
         return Verdict([], [])
-    context, lenient = split(subject)[0], config.get("compatibilityPolicy") == "LENIENT"
+    context = split(subject)[0]
+    lenient = config.get("compatibilityPolicy") == "LENIENT"
     new = resolve(state, context, content)
     errors = {_other_format(content, old): old.version for old in olds if old.content.type != content.type}
     warnings: dict[str, int] = {}

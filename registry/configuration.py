@@ -24,7 +24,10 @@ def check_writable(state: State, scope: str) -> None:
 
 
 def get_config(state: State, scope: str, *, inherited: bool) -> Json:
-    """Returns the scope's own settings, or all that apply. :raises RegistryError"""
+    """Returns the scope's own settings, or all that apply.
+
+    :raises RegistryError: its own settings are asked for, and it has none
+    """
     if inherited or not scope:
         return state.config(scope)
     if scope not in state.configs:
@@ -54,7 +57,10 @@ def delete_config(state: State, scope: str) -> Decision:
 
 
 def get_mode(state: State, scope: str, *, inherited: bool) -> Json:
-    """Returns the scope's own mode, or the one that applies. :raises RegistryError"""
+    """Returns the scope's own mode, or the one that applies.
+
+    :raises RegistryError: its own mode is asked for, and it has none
+    """
     if inherited or not scope:
         return {"mode": state.mode(scope)}
     if scope not in state.modes:

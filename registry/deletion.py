@@ -20,7 +20,8 @@ _IDS_PER_RECORD: Final = 1000
 
 def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
     """Deletes all versions, and responds with their numbers. The settings and the mode stay until a hard delete."""
-    versions, live = versions_of(state, subject, deleted=True), state.versions(subject)
+    versions = versions_of(state, subject, deleted=True)
+    live = state.versions(subject)
     check_writable(state, subject)
     if permanent:
         if live:
@@ -49,7 +50,8 @@ def delete_version(state: State, subject: str, number: int, *, permanent: bool) 
 
 
 def _hard_delete(state: State, versions: list[Version], response: object) -> Decision:
-    subject, removes = versions[0].subject, tuple(map(item_of, versions))
+    subject = versions[0].subject
+    removes = tuple(map(item_of, versions))
     if len(versions) == len(state.subjects[subject]):
         removes += (Item(KeyType.DELETE_SUBJECT, subject), *_settings(state, subject))
     return removing(state, versions, Decision(response, Change(Item(KeyType.REMOVE, subject), {}, removes)))
@@ -58,7 +60,8 @@ def _hard_delete(state: State, versions: list[Version], response: object) -> Dec
 def removing(state: State, versions: list[Version], decision: Decision) -> Decision:
     """Prepares a decision that removes these versions for good: their ids must not be given again."""
     _check_unreferenced(state, versions, permanent=True)
-    context, ending = versions[0].context, _ending_ids(state, versions)
+    context = versions[0].context
+    ending = _ending_ids(state, versions)
     if new := [id_and_guid for id_and_guid in ending if (context, id_and_guid[0]) not in state.deleted_ids][
         :_IDS_PER_RECORD
     ]:

@@ -81,7 +81,8 @@ class _Call:
     """See `faults.agent.call.Call`."""
 
     def __init__(self, app: ASGIApp, scope: Scope, body: bytes) -> None:
-        self._app, self._scope = app, scope
+        self._app = app
+        self._scope = scope
         self._unread = [{"type": "http.request", "body": body}]
 
     async def start(self) -> _Response:

@@ -38,7 +38,8 @@ class Follower:
         """
         clock = asyncio.get_running_loop().time
         while True:
-            started, replay = clock(), self._new_replay()
+            started = clock()
+            replay = self._new_replay()
             is_compacted = False
             # A record may be missing because of a change beyond the end that was asked for. So ask again after a gap.
             while await self._read_to(replay, await self._log.end_offset()):
@@ -68,7 +69,10 @@ class Follower:
             self._progress = asyncio.Event()
 
     async def reach(self, offset: int) -> None:
-        """Waits until all records before `offset` are applied. :raises UnusableTopicError"""
+        """Waits until all records before `offset` are applied.
+
+        :raises UnusableTopicError: the topic cannot serve as the registry's log
+        """
         while self.replay.position < offset:
             await self._progress.wait()
             if self._failure is not None:

@@ -93,7 +93,8 @@ def resolve(state: State, context: str, content: Content) -> Schema:
             return
         seen.add(reference.name)
         if reference.name in direct:
-            reference, within = direct[reference.name], context
+            reference = direct[reference.name]
+            within = context
         if depth > IMPORT_DEPTH_MAX or len(seen) > IMPORTS_MAX:
             raise _too_many(f"{IMPORTS_MAX} schemas, {IMPORT_DEPTH_MAX} levels deep")
         target = state.version(qualify(reference.subject, within), reference.version)

@@ -67,7 +67,8 @@ def with_cors(app: ASGIApp, settings: RegistrySettings) -> ASGIApp:
     others = cors(allow_origins=loose, allow_origin_regex=pattern)
 
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
-        origin, choices = Headers(scope=scope).get("origin"), (named,) if scope.get(CERTIFICATE) else (named, others)
+        origin = Headers(scope=scope).get("origin")
+        choices = (named,) if scope.get(CERTIFICATE) else (named, others)
         chosen = next((cors for cors in choices if origin and cors.is_allowed_origin(origin)), None)
         scope[_IS_ALLOWED_PAGE] = chosen is not None and scope["method"] in chosen.allow_methods
         await (chosen or app)(scope, receive, send)
@@ -91,7 +92,8 @@ class RequestMiddleware:
         self._metrics = metrics
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        began_s, status = time.monotonic(), 500
+        began_s = time.monotonic()
+        status = 500
 
         async def send_with_headers(message: Message) -> None:
             nonlocal status
@@ -106,8 +108,10 @@ class RequestMiddleware:
             self._metrics.observe(scope["method"], status, time.monotonic() - began_s)
 
     async def _refusal(self, scope: Scope) -> ASGIApp | None:
-        headers, logins = dict(reversed(scope["headers"])), self._logins()  # the first of each name
-        given, certificate = headers.get(b"authorization"), scope.get(CERTIFICATE)
+        headers = dict(reversed(scope["headers"]))  # the first of each name
+        logins = self._logins()
+        given = headers.get(b"authorization")
+        certificate = scope.get(CERTIFICATE)
         authorization = None if given is None else given.decode("latin-1")
         try:
             if b"origin" in headers and scope["method"] not in ("GET", "HEAD") and not scope.get(_IS_ALLOWED_PAGE):

@@ -164,7 +164,9 @@ _NO_SETTINGS: Final = ("subject", "offset", "ts")
 def _version(item: Item, value: Json, timestamp_ms: int) -> Version:
     """Decodes a stored version. Most of a start is spent here, so the usual record takes few calls."""
     get = value.get
-    schema_type, text, schema_id = get("schemaType") or "AVRO", value["schema"], value["id"]
+    schema_type = get("schemaType") or "AVRO"
+    text = value["schema"]
+    schema_id = value["id"]
     if type(schema_type) is not str or type(text) is not str or type(schema_id) is not int:
         raise TypeError("schemaType and schema must be strings, and id a number")
     references = tuple(map(_reference, listed)) if (listed := get("references")) else ()

@@ -37,7 +37,10 @@ class Submission(NamedTuple):
 
 
 def look_up(state: State, answers: Answers, submission: Submission, *, deleted: bool) -> Version:
-    """Returns the subject's version with this schema. :raises RegistryError"""
+    """Returns the subject's version with this schema.
+
+    :raises RegistryError: the subject does not have the schema, or the schema is not valid
+    """
     versions = versions_of(state, submission.subject, deleted=deleted)
     version = _find(state, answers, _prepared(state, submission, deleted=True), versions)
     if version is None:
@@ -48,8 +51,12 @@ def look_up(state: State, answers: Answers, submission: Submission, *, deleted: 
 
 
 def try_out(state: State, answers: Answers, submission: Submission, number: int | None) -> Verdict:
-    """Compares a schema with one version, or for None as `register` would. :raises RegistryError"""
-    subject, only = submission.subject, None
+    """Compares a schema with one version, or for None as `register` would.
+
+    :raises RegistryError: the schema is not valid, or the version does not exist
+    """
+    subject = submission.subject
+    only = None
     if number is not None and state.versions(subject):
         only = version_of(state, subject, number)
     elif number not in (None, LATEST):
@@ -59,7 +66,10 @@ def try_out(state: State, answers: Answers, submission: Submission, number: int 
 
 
 def register(state: State, answers: Answers, submission: Submission, now_ms: int) -> Decision:
-    """Adds a version, unless the subject has this schema already. :raises RegistryError"""
+    """Adds a version, unless the subject has this schema already.
+
+    :raises RegistryError: the schema is refused, for example as invalid or incompatible
+    """
     subject = submission.subject
     check_name(subject)
     submission = _prepared(state, submission, deleted=True)
@@ -98,7 +108,8 @@ def _superseded(state: State, version: Version) -> tuple[Item, ...]:
 
 
 def _verdict(state: State, answers: Answers, submission: Submission, only: Version | None = None) -> Verdict:
-    forms, config = _forms(state, answers, submission), state.config(submission.subject)
+    forms = _forms(state, answers, submission)
+    config = state.config(submission.subject)
     if forms.is_invalid_if_new and not _is_unvalidated(state, submission.subject):
         advice = "To accept it anyway, set validateNewSchemas to false."
         raise RegistryError(Code.INVALID_SCHEMA, f"Invalid schema: {forms.hazard} {advice}")
@@ -124,7 +135,8 @@ def _check_mode(state: State, submission: Submission) -> None:
 
 
 def _import(state: State, answers: Answers, submission: Submission, schema_id: int, now_ms: int) -> Decision:
-    subject, content = submission.subject, submission.content
+    subject = submission.subject
+    content = submission.content
     context = split(subject)[0]
     schema = resolve(state, context, content)
     (forms,) = answers.to_all([Check(schema)])
@@ -133,11 +145,13 @@ def _import(state: State, answers: Answers, submission: Submission, schema_id: i
     # The text stays as it is, so that the GUID does. Only a Protobuf descriptor, which has no space, becomes source.
     if content.type == SchemaType.PROTOBUF and not any(mark in content.text for mark in " ;\n"):
         content = content._replace(text=stored)
-    guid, spellings = submission.guid or content.guid(), (content, content._replace(text=stored))
+    guid = submission.guid or content.guid()
+    spellings = (content, content._replace(text=stored))
     if holders := state.with_id(context, schema_id):
         if holders[-1].content not in spellings:
             raise RegistryError(Code.NOT_PERMITTED, f"The id {schema_id} belongs to another schema.")
-        content, guid = holders[-1].content, holders[-1].guid
+        content = holders[-1].content
+        guid = holders[-1].guid
     elif not submission.force:
         _check_not_reused(state, context, schema_id, spellings)
     wanted = None if submission.version == LATEST else submission.version
@@ -164,7 +178,8 @@ def _check_not_reused(state: State, context: str, schema_id: int, spellings: tup
 
 
 def _prepared(state: State, submission: Submission, *, deleted: bool) -> Submission:
-    context, content = split(submission.subject)[0], submission.content
+    context = split(submission.subject)[0]
+    content = submission.content
     normalize = submission.normalize or bool(state.config(submission.subject).get("normalize"))
     references = tuple(pin(state, context, reference, deleted=deleted) for reference in content.references)
     return submission._replace(content=content._replace(references=references), normalize=normalize)
@@ -176,7 +191,8 @@ def _forms(state: State, answers: Answers, submission: Submission) -> Forms:
 
 
 def _to_store(state: State, answers: Answers, submission: Submission) -> Content:
-    forms, content = _forms(state, answers, submission), submission.content
+    forms = _forms(state, answers, submission)
+    content = submission.content
     versions = state.versions(submission.subject)
     latest = versions[-1].content if versions else Content("", "")
     metadata = _configured(state, submission.subject, latest.metadata if content.metadata is None else content.metadata)

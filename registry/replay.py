@@ -100,7 +100,8 @@ class Replay:
             self._forget(key)  # other registries use a key again
         self._current[item] = stored
         if owner:
-            stored.owner, stored.size = owner, item_size(item, value)
+            stored.owner = owner
+            stored.size = item_size(item, value)
             self.bytes_by_owner[owner] += stored.size
         if item.type is not _SCHEMA:
             self.state.put(item, value)

@@ -58,9 +58,11 @@ async def list_ids(call: Call, guid: str) -> list[Json]:
 async def list_schemas(call: Call) -> AsyncIterator[Json]:
     """Returns the versions of many subjects, with their schemas."""
     call.refuse("aliases", "ruleType", "resourceType", "associationType", "lifecycle", "findTags")
-    state, prefix = await call.store.current(), call.prefix()
+    state = await call.store.current()
+    prefix = call.prefix()
     only_deleted = call.flag("deletedOnly")
-    deleted, first = call.flag("deleted") or only_deleted, -1 if call.flag("latestOnly") else 0
+    deleted = call.flag("deleted") or only_deleted
+    first = -1 if call.flag("latestOnly") else 0
     subjects = sorted(subject for subject in state.subjects if has_prefix(subject, prefix))
     versions = [version for subject in subjects for version in state.versions(subject, deleted=deleted)[first:]]
     shown = await call.readable(version for version in versions if version.deleted or not only_deleted)
@@ -86,7 +88,8 @@ async def list_contexts(call: Call) -> list[str]:
 async def delete_context(call: Call, name: str) -> None:
     """Changes nothing: an empty context is not listed anyway, and its ids must not be given again."""
     await call.require(Action.CONFIGURE, "")
-    context, state = context_named(name), await call.store.current()
+    context = context_named(name)
+    state = await call.store.current()
     if any(split(subject)[0] == context for subject in state.subjects):
         raise RegistryError(
             Code.CONTEXT_NOT_EMPTY, f"The context '{context}' has subjects. Delete them permanently first."

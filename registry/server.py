@@ -98,7 +98,8 @@ class RegistryServer:
         """
         self._listeners.hold()
         self._sandbox.start()  # while the topic is loaded, so that the first schema need not wait for it
-        loading, stopping = asyncio.create_task(self._load()), asyncio.create_task(self.wait_for_stop())
+        loading = asyncio.create_task(self._load())
+        stopping = asyncio.create_task(self.wait_for_stop())
         self._tasks += loading, stopping
         await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
         if self._stop.is_set():
@@ -192,7 +193,8 @@ class RegistryServer:
             self._problem = problem
 
     def _warn_of_open_listeners(self) -> None:
-        is_open, tls = self._logins_if_needed() is None, self._settings.tls
+        is_open = self._logins_if_needed() is None
+        tls = self._settings.tls
         if is_open and "*" in self._settings.origins:
             logger.warning("registry_is_open_to_pages reason=any web page may use it through its visitor's browser")
         for url in self._listeners.urls:

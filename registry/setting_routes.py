@@ -43,7 +43,8 @@ async def set_mode(call: Call, name: str = "") -> object:
     IMPORT also needs the right on the registry, because ids are shared by all subjects of a context.
     """
     scope = await _scope(call, name, Action.CONFIGURE)
-    mode, force = bodies.mode(await call.body()), call.flag("force")
+    mode = bodies.mode(await call.body())
+    force = call.flag("force")
     if mode == "IMPORT":
         await call.require(Action.CONFIGURE, "")
     return await call.write(lambda state: configuration.set_mode(state, scope, mode, force=force))

@@ -53,7 +53,8 @@ def _text_size(text: str) -> int:
 
 
 def _json_size(value: Any) -> int:
-    size, pending = 0, [value]
+    size = 0
+    pending = [value]
     while pending:
         element = pending.pop()
         size += _ELEMENT_BYTES

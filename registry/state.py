@@ -78,7 +78,7 @@ class State:
         return self._at(self._referrers.get((version.subject, version.version)))
 
     def config(self, scope: str) -> Json:
-        """Returns the settings that apply: for each key the subject's value, else the context's, else the registry's."""
+        """Returns the settings that apply: a subject's override its context's, and those override the registry's."""
         merged: Json = {"compatibilityLevel": self.default_level}
         for level in _scopes(scope):
             merged |= self.configs.get(level, {})
@@ -146,7 +146,8 @@ class State:
     def put_version(self, version: Version) -> int:
         """Adds or replaces a version. Returns the number of versions that have its id."""
         subject, number, schema_id, guid, content, _, _ = version
-        place, context = (subject, number), split(subject)[0]
+        place = (subject, number)
+        context = split(subject)[0]
         old = self.version(subject, number) if subject in self.subjects else None
         if old is not None and (old.id, old.guid, old.content) != (schema_id, guid, content):
             self.remove(Item(KeyType.SCHEMA, subject, number))

@@ -105,10 +105,12 @@ class Store:
         :raises KafkaError, LogError: the cluster cannot be reached, or refuses
         """
         info = await self._log.open()
-        self.cluster_id, self._topic_id = info.cluster_id, info.topic_id
+        self.cluster_id = info.cluster_id
+        self._topic_id = info.topic_id
         follower = Follower(self._log, info, self._default_level, self.counters)
         await follower.load()
-        self._follower, self.is_reachable = follower, True
+        self._follower = follower
+        self.is_reachable = True
         self._tasks = [asyncio.create_task(work()) for work in (follower.run, self._keep_up, self._renew_lease)]
         for task in self._tasks:
             task.add_done_callback(_log_failure)
@@ -119,7 +121,10 @@ class Store:
         await self._log.close()
 
     async def current(self) -> State:
-        """Returns a state with every change that was acknowledged before this call. :raises RegistryError"""
+        """Returns a state with every change that was acknowledged before this call.
+
+        :raises RegistryError: the state cannot be brought up to date
+        """
         if self.problem is None:
             async with self._deadline("The registry could not read its topic"):
                 with suppress(UnusableTopicError):  # memory may now hold the only copy, which must be exportable
@@ -185,11 +190,13 @@ class Store:
             decision = decide(follower.replay.state)
             if decision.change is None:
                 return decision
-            seq, node = follower.replay.position, self._random.randrange(1, 2**53)
+            seq = follower.replay.position
+            node = self._random.randrange(1, 2**53)
             owner = follower.replay.owner_of(decision.change.item, author.owner)
             key, value = encode(decision.change, seq, node, self._topic_id, owner)
             self._check_capacity(decision.change.item, value, owner if author.owner else "")
-            follower.awaited[node], unknown[node] = False, decision
+            follower.awaited[node] = False
+            unknown[node] = decision
             try:
                 if await self._log.append(key, value) == seq:
                     self.counters["writes"] += 1
@@ -223,7 +230,8 @@ class Store:
 
     async def _sync(self, lease_until: float = math.inf) -> None:
         """Reads to the end of the log. Callers that wait at the same time share one request."""
-        follower, begun = self._following(), self._syncs_begun
+        follower = self._following()
+        begun = self._syncs_begun
         async with self._sync_lock:
             while self._last_good_sync <= begun and self._lease_end <= lease_until:
                 self._syncs_begun += 1
@@ -237,11 +245,15 @@ class Store:
                 except UnusableTopicError as error:
                     if self.problem is None:
                         logger.error("registry_topic_unusable reason=%s", error)
-                    self.is_reachable, self.problem = False, str(error)
+                    self.is_reachable = False
+                    self.problem = str(error)
                     raise
                 else:
-                    self._last_good_sync, self._lease_end = self._syncs_begun, started + LEASE_S
-                    self.is_reachable, self.problem, self._last_error = True, None, ""
+                    self._last_good_sync = self._syncs_begun
+                    self._lease_end = started + LEASE_S
+                    self.is_reachable = True
+                    self.problem = None
+                    self._last_error = ""
 
     async def _reach_end(self, follower: Follower) -> None:
         known = follower.replay.position

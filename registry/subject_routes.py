@@ -22,7 +22,8 @@ logger = logging.getLogger(__name__)
 
 async def list_subjects(call: Call) -> list[str]:
     """Returns the subjects that the caller may read. A subject counts as deleted if all its versions are."""
-    state, prefix = await call.store.current(), call.prefix()
+    state = await call.store.current()
+    prefix = call.prefix()
     subjects = sorted(subject for subject in state.subjects if has_prefix(subject, prefix))
     newest = [(state.versions(subject) or state.versions(subject, deleted=True))[-1] for subject in subjects]
     return call.page([version.subject for version in await call.readable(_selected(call, newest))])
@@ -72,7 +73,8 @@ async def register(call: Call, name: str) -> Json:
     subject = await call.subject(name, Action.WRITE)
     submission = (await _to_compare(call, subject))._replace(force=call.flag("force"))
     now_ms = time.time_ns() // 1_000_000
-    may_evolve, is_operator = await call.may(Action.EVOLVE, subject), await call.may(Action.CONFIGURE, None)
+    may_evolve = await call.may(Action.EVOLVE, subject)
+    is_operator = await call.may(Action.CONFIGURE, None)
 
     def decide(state: State, answers: Answers) -> Decision:
         decision = registration.register(state, answers, submission, now_ms)
@@ -102,7 +104,8 @@ async def register(call: Call, name: str) -> Json:
 async def look_up(call: Call, name: str) -> Json:
     """Returns the version that has the schema in the body."""
     await call.subject(name, Action.READ)  # before the body is read
-    body, deleted = await call.body(), call.flag("deleted")
+    body = await call.body()
+    deleted = call.flag("deleted")
 
     async def find(subject: str) -> Version:
         if body.get("schema") in (None, ""):
@@ -135,14 +138,16 @@ async def check_compatibility(call: Call, name: str, number: str | None = None) 
 
 async def delete_subject(call: Call, name: str) -> object:
     """Responds with the numbers of the versions."""
-    subject, permanent = await call.subject(name, Action.DELETE), call.flag("permanent")
+    subject = await call.subject(name, Action.DELETE)
+    permanent = call.flag("permanent")
     return await call.write(lambda state: deletion.delete_subject(state, subject, permanent=permanent))
 
 
 async def delete_version(call: Call, name: str, number: str) -> object:
     """Responds with the number of the version."""
     version = version_number(number)
-    subject, permanent = await call.subject(name, Action.DELETE), call.flag("permanent")
+    subject = await call.subject(name, Action.DELETE)
+    permanent = call.flag("permanent")
     return await call.write(lambda state: deletion.delete_version(state, subject, version, permanent=permanent))
 
 

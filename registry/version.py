@@ -107,12 +107,13 @@ def rule_texts(rule_set: Json | None) -> list[str]:
 
     :raises TypeError, AttributeError: it has the wrong shape
     """
-    rule_set, texts = rule_set or {}, []
+    rule_set = rule_set or {}
+    texts = []
     for given in (listed for name in _RULE_LISTS for listed in rule_set.get(name) or ()):
         rule = _RULE_DEFAULTS | {key: value for key, value in given.items() if value}
         texts += [*map(rule.get, ("name", "doc", "kind", "mode", "type")), *sorted(rule["tags"])]
         texts += [text for pair in sorted(rule["params"].items()) for text in pair]
-        texts += [*map(rule.get, ("expr", "onSuccess", "onFailure")), "\1" * ("disabled" in rule)]
+        texts += [*map(rule.get, ("expr", "onSuccess", "onFailure")), "\1" if "disabled" in rule else ""]
     return [str(text) for text in (*texts, rule_set.get("enableAt")) if text]
 
 

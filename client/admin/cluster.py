@@ -553,7 +553,8 @@ def _blocking(
             admin._thread = loop_thread()
         return admin._thread.run(method(admin._admin, *args, **kwargs))
 
-    call.__module__, call.__qualname__ = __name__, f"Admin.{method.__name__}"
+    call.__module__ = __name__
+    call.__qualname__ = f"Admin.{method.__name__}"
     return call
 
 

@@ -72,8 +72,10 @@ class AsyncDelayAdmin(AsyncShareGroupAdmin):
 
 
 async def _new_topic(admin: AsyncDelayAdmin, name: str, target: TopicInfo) -> NewTopic:
-    resource, is_ladder = ConfigResource(ConfigResourceType.TOPIC, target.name), name.endswith(LADDER_SUFFIX)
-    entries, shared = (await admin.describe_configs([resource]))[resource], ("min.insync.replicas", *SIZE_LIMITS)
+    resource = ConfigResource(ConfigResourceType.TOPIC, target.name)
+    is_ladder = name.endswith(LADDER_SUFFIX)
+    entries = (await admin.describe_configs([resource]))[resource]
+    shared = ("min.insync.replicas", *SIZE_LIMITS)
     settings = {
         entry.name: entry.value for entry in entries if entry.source == "TOPIC" and entry.name in shared and entry.value
     }

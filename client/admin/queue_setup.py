@@ -144,7 +144,8 @@ async def _ensure(
     wanted = {**DEFAULTS, DEAD_LETTER_TOPIC: dead_letter_topic_of(name), **own, **given}
     # Not what the group has already: brokers would then write another user's dead letters with the caller's rights.
     changes = {key: value for key, value in wanted.items() if own.get(key) != value}
-    dead_letters, is_new = wanted[DEAD_LETTER_TOPIC], False
+    dead_letters = wanted[DEAD_LETTER_TOPIC]
+    is_new = False
     if dead_letters in topics:
         raise IllegalArgumentError(
             f"{dead_letters!r} cannot be both a topic of the queue and that for its dead letters"

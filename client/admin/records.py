@@ -52,7 +52,8 @@ class AsyncRecordAdmin:
         :param within_ms: after this time, return what is known, without the other partitions
         :raises KafkaTimeoutError: a partition has no leader, or does not exist; never with `within_ms`
         """
-        cluster, wanted = self._client(), {TopicPartition(*partition): _EARLIEST_LOCAL for partition in partitions}
+        cluster = self._client()
+        wanted = {TopicPartition(*partition): _EARLIEST_LOCAL for partition in partitions}
         by_partition: dict[TopicPartition, PartitionTiers] = {}
 
         def take(partition: TopicPartition, response: PartitionListOffsetsResponse) -> None:
@@ -84,7 +85,8 @@ class AsyncRecordAdmin:
         cluster = self._client()
         pending = {TopicPartition(*partition): offset for partition, offset in records_to_delete.items()}
         timeout_ms = self._config.request_timeout_ms if timeout_ms is None else timeout_ms
-        deadline_ms, backoff = cluster.clock.monotonic_ms() + timeout_ms, Backoff(cluster.random)
+        deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
+        backoff = Backoff(cluster.random)
         starts: dict[TopicPartition, int] = {}
         while pending:
             await cluster.refresh({partition.topic for partition in pending})
@@ -124,14 +126,19 @@ class AsyncRecordAdmin:
             raise MessageSizeTooLargeError(f"{partition}: at most {RECORD_BATCH_BYTES_MAX} bytes can be copied at once")
         cluster = self._client()
         request = AppendCopyRequest(topic=partition.topic, topic_id=topic_id.bytes, partition=partition.partition)
-        request.expected_end, request.start_offset, request.timeout_ms = expected_end, start_offset, _WAIT_MS
+        request.expected_end = expected_end
+        request.start_offset = start_offset
+        request.timeout_ms = _WAIT_MS
         sent: AppendCopyRequest | list[AppendCopyRequest]
         if len(batches) <= USUAL_BATCH_BYTES_MAX:
-            method, sent, request.batches = "AppendCopy", request, batches
+            method = "AppendCopy"
+            sent = request
+            request.batches = batches
         else:
             await self.append_copy(partition, topic_id, -1)  # a stream that is refused may not learn the reason
             pieces = (batches[at : at + _PIECE_BYTES] for at in range(0, len(batches), _PIECE_BYTES))
-            method, sent = "AppendLargeCopy", [request, *(AppendCopyRequest(piece=piece) for piece in pieces)]
+            method = "AppendLargeCopy"
+            sent = [request, *(AppendCopyRequest(piece=piece) for piece in pieces)]
             request.missing_bytes = len(batches)
 
         async def append(leader_id: int) -> int:
@@ -167,7 +174,8 @@ async def _ask_leaders(
 def _take_response(response: DeleteRecordsResponse, starts: dict[TopicPartition, int]) -> dict[TopicPartition, str]:
     reasons = {}
     for entry in response.partitions:
-        name, code = TopicPartition(entry.topic, entry.partition), ErrorCode.of(entry.error_code)
+        name = TopicPartition(entry.topic, entry.partition)
+        code = ErrorCode.of(entry.error_code)
         if code is ErrorCode.NONE:
             starts[name] = entry.low_watermark
             continue

@@ -154,7 +154,8 @@ class AsyncTransactionAdmin:
             if producer.transaction_start_offset >= 0
         ]
         owners = await self._owners({producer.producer_id for _, producer in open_producers})
-        transactions, sees_all = [], None
+        transactions = []
+        sees_all = None
         for described, producer in open_producers:
             topic_partition = TopicPartition(described.topic, described.partition)
             owner = owners.get(producer.producer_id)
@@ -232,7 +233,8 @@ class AsyncTransactionAdmin:
         self, topic_partition: TopicPartition, attempt: Callable[[int, TopicPartition], Coroutine[Any, Any, Result]]
     ) -> Result:
         """Asks the leader of a partition, or the next one if it moves."""
-        cluster, timeout_ms = self._client(), self._config.request_timeout_ms
+        cluster = self._client()
+        timeout_ms = self._config.request_timeout_ms
         await cluster.refresh((topic_partition.topic,))
         return await with_leader(cluster, topic_partition, lambda at: attempt(at, topic_partition), timeout_ms)
 

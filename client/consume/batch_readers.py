@@ -85,7 +85,9 @@ class CodecReader(CursorReader):
             offset = record.offset
             if offset < first:
                 continue
-            key, value, headers = record.key, record.value, record.headers
+            key = record.key
+            value = record.value
+            headers = record.headers
             consumer_record = ConsumerRecord(
                 topic,
                 partition,

@@ -63,7 +63,8 @@ async def ask_for_offsets(
     backoff = Backoff(cluster.random)
     pending = dict(timestamps)
     reason = ""
-    call_ms, hangs = float(_CALL_TIMEOUT_MS), False
+    call_ms = float(_CALL_TIMEOUT_MS)
+    hangs = False
     while pending:
         by_leader: dict[int, list[TopicPartition]] = {}
         for topic_partition in pending:

@@ -131,7 +131,8 @@ class ClusterClient:
                 await shielded(running)
                 return
             await asyncio.wait([running])
-        self._refresh_topics, self._refresh_creates = topics, create
+        self._refresh_topics = topics
+        self._refresh_creates = create
         self._refreshing = asyncio.get_running_loop().create_task(self._refresh(topics, create))
         await shielded(self._refreshing)
 

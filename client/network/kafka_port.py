@@ -149,7 +149,8 @@ def kafka_call(
     (size,) = struct.unpack(">i", _read(connection, 4))
     if not 4 <= size <= bytes_max:
         raise ValueError(f"a response of {size} bytes")
-    frame, schema = _read(connection, size), cast("Any", response)
+    frame = _read(connection, size)
+    schema = cast("Any", response)
     _, header_bytes = entity_reader(schema.__header_schema__)(frame, 0)
     decoded: Response = entity_reader(schema)(frame, header_bytes)[0]
     return decoded

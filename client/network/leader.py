@@ -18,7 +18,8 @@ async def with_leader(
     cluster: ClusterClient, partition: TopicPartition, attempt: Callable[[int], Awaitable[Result]], timeout_ms: float
 ) -> Result:
     """Calls `attempt` with the id of the leader, and again after each retriable error until the timeout."""
-    deadline_ms, backoff = cluster.clock.monotonic_ms() + timeout_ms, Backoff(cluster.random)
+    deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
+    backoff = Backoff(cluster.random)
     if cluster.cache.leader_of(partition) is None:
         await cluster.refresh((partition.topic,))
     while True:

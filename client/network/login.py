@@ -78,7 +78,8 @@ class ClientLogin:
 
     async def _exchange(self, stub: Any) -> LoginResponse:
         security = self._security
-        user, password = security.sasl_plain_username or "", security.sasl_plain_password or ""
+        user = security.sasl_plain_username or ""
+        password = security.sasl_plain_password or ""
         if security.sasl_mechanism == OAUTHBEARER:
             token = await asyncio.to_thread(_oauth_token, security.sasl_oauth_token_provider)
             return await self._ask(stub, f"n,,\1auth=Bearer {token}\1\1".encode())
@@ -131,7 +132,8 @@ class LoggedInStub:
     def _call(self, method: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         async def call(request: Any, timeout: float | None = None, **options: Any) -> Any:
             ends_at = None if timeout is None else _now() + timeout
-            metadata, attempts = None, 0
+            metadata = None
+            attempts = 0
             while True:
                 try:
                     metadata = await self._log_in(ends_at, refused=metadata)

@@ -177,7 +177,8 @@ def _forget_after_fork() -> None:
     global _current, _lock
     if _current is not None:
         _lost_loops.append(_current.loop)
-    _current, _lock = None, threading.RLock()  # a thread that does not exist here may have held the old lock
+    _current = None
+    _lock = threading.RLock()  # a thread that does not exist here may have held the old lock
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no fork

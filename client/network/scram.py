@@ -43,7 +43,9 @@ class ScramLogin:
         text = response.decode(errors="replace")
         parts = dict(part.split("=", 1) for part in text.split(",") if "=" in part)
         try:
-            nonce, salt, iterations = parts["r"], base64.b64decode(parts["s"], validate=True), int(parts["i"])
+            nonce = parts["r"]
+            salt = base64.b64decode(parts["s"], validate=True)
+            iterations = int(parts["i"])
         except (KeyError, ValueError):
             raise SaslAuthenticationFailedError("the broker has sent an invalid answer during the login") from None
         if not nonce.startswith(self._nonce) or not _ITERATIONS_MIN <= iterations <= _ITERATIONS_MAX:

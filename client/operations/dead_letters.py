@@ -116,7 +116,10 @@ class DeadLetters:
 
         For a service, `queue` is its consumer group, and `service_topic` is the `dead_letter_topic` of its `run`.
         """
-        self._admin, self._settings, self._queue, self._on_poll = admin, settings, queue, on_poll
+        self._admin = admin
+        self._settings = settings
+        self._queue = queue
+        self._on_poll = on_poll
         self._is_service = bool(service_topic)
         self.topic: Final = service_topic or queue_settings(admin, queue)[DEAD_LETTER_TOPIC]
         if not self.topic:
@@ -149,7 +152,8 @@ class DeadLetters:
         # A service writes its letters in transactions, and writes them again if one is aborted.
         with self._consumer("read_committed") as consumer:
             partitions = partitions_of(consumer, [self.topic], ())
-            firsts, ends = consumer.beginning_offsets(partitions), consumer.end_offsets(partitions)
+            firsts = consumer.beginning_offsets(partitions)
+            ends = consumer.end_offsets(partitions)
             consumer.assign(partitions)
             for partition in partitions:
                 consumer.seek(
@@ -187,7 +191,8 @@ class DeadLetters:
             return job_of(letter, partitions, partial(read_original, sources), from_source=from_source)
 
         with ExitStack() as stack:
-            sources, producer = stack.enter_context(self._consumer("read_uncommitted")), None
+            sources = stack.enter_context(self._consumer("read_uncommitted"))
+            producer = None
             if execute:
                 arguments: Any = {**self._settings, **FOR_ANY_RECORD, "transactional_id": PROGRESS_PREFIX + self._queue}
                 producer = stack.enter_context(Producer(**arguments))
@@ -207,7 +212,8 @@ class DeadLetters:
         A log can only lose its beginning, so this refuses letters that come after a record that is not the queue's.
         """
         check_trimmable(self._admin, self.topic)
-        chosen, shared = self._new_selection(), set[int]()
+        chosen = self._new_selection()
+        shared = set[int]()
 
         def add(letter: DeadLetter) -> None:
             if letter.is_sent_back or chosen.count == limit:
@@ -257,7 +263,8 @@ def origin_of(headers: Collection[tuple[str, bytes | str | None]]) -> Origin | N
         if name.startswith(names.PREFIX)
     }
     try:
-        partition, offset = int(texts[names.PARTITION]), int(texts[names.OFFSET])
+        partition = int(texts[names.PARTITION])
+        offset = int(texts[names.OFFSET])
         count = int(texts.get(names.DELIVERY_COUNT, 0))
         origin = Origin(texts[names.GROUP], texts[names.TOPIC], partition, offset, count, texts.get(names.MESSAGE, ""))
     except (KeyError, ValueError):
@@ -270,7 +277,8 @@ def read_original(consumer: Consumer, origin: Origin) -> ConsumerRecord | None:
     if origin.partition not in (consumer.partitions_for_topic(origin.topic) or ()):
         return None
     partition = TopicPartition(origin.topic, origin.partition)
-    first, end = consumer.beginning_offsets([partition])[partition], consumer.end_offsets([partition])[partition]
+    first = consumer.beginning_offsets([partition])[partition]
+    end = consumer.end_offsets([partition])[partition]
     if not first <= origin.offset < end:
         return None
     consumer.assign([partition])
@@ -289,7 +297,8 @@ def job_of(
     :param partitions: those that the group reads. A forged dead letter must not get records into other topics
     :raises LostJobError: there is none
     """
-    origin, record = letter.origin, letter.record
+    origin = letter.origin
+    record = letter.record
     if TopicPartition(origin.topic, origin.partition) not in partitions:
         raise LostJobError(f"{origin}: the queue does not read this partition")
     if letter.has_copy and not from_source:

@@ -49,7 +49,8 @@ def reasons_not_to_stop(admin: Admin, broker_id: int) -> list[str]:
 
 
 def _min_insync_replicas(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
-    names, minimums = sorted(topics), {}
+    names = sorted(topics)
+    minimums = {}
     for first in range(0, len(names), _TOPICS_PER_REQUEST):
         some = [
             ConfigResource(ConfigResourceType.TOPIC, name, {_MIN_INSYNC_REPLICAS: None})

@@ -47,7 +47,8 @@ def move_partitions(
     # Moves that copy nothing take no time, so they come first.
     waiting = sorted(plan.after, key=lambda partition: (plan.copied_bytes(partition), partition))
     begun: dict[TopicPartition, bool] = {}  # True once the cluster has been seen to move it
-    bytes_left, reported = plan.total_bytes, None
+    bytes_left = plan.total_bytes
+    reported = None
     while True:
         known = {name_of(partition): partition for partition in all_partitions(admin)}
         bytes_left -= sum(map(plan.copied_bytes, _take_finished(plan, begun, known)))

@@ -75,7 +75,8 @@ def offsets_of_range(
 
     It may read records, and then leaves the consumer without partitions.
     """
-    firsts, ends = consumer.beginning_offsets(partitions), consumer.end_offsets(partitions)
+    firsts = consumer.beginning_offsets(partitions)
+    ends = consumer.end_offsets(partitions)
 
     def offsets_at(position: Position) -> Offsets:
         if position.timestamp == LATEST:
@@ -95,7 +96,8 @@ def offsets_of_range(
 def _before_last_records(consumer: Consumer, count: int, firsts: Offsets, ends: Offsets) -> Offsets:
     """Returns the offsets of the last `count` records. Not every offset has a record, so this reads back in steps."""
     starts = {name: max(firsts[name], end) for name, end in ends.items()}
-    missing, length = dict.fromkeys(ends, count), count
+    missing = dict.fromkeys(ends, count)
+    length = count
     while parts := {name: start for name, start in starts.items() if missing[name] and start > firsts[name]}:
         starts |= {name: max(firsts[name], end - length) for name, end in parts.items()}
         for name, last in _last_offsets(consumer, starts, parts, missing).items():

@@ -271,7 +271,8 @@ class _Plan:
 
     def replace(self, partition: TopicPartition, position: int, broker: int) -> None:
         """Moves one replica of a partition to another broker."""
-        replicas, size_bytes = self.replicas[partition], self._sizes.get(partition, 0)
+        replicas = self.replicas[partition]
+        size_bytes = self._sizes.get(partition, 0)
         self._bytes[replicas[position]] -= size_bytes
         self._bytes[broker] += size_bytes
         for counts in (self._load, *([self._led] if position == 0 else [])):

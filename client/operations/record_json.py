@@ -110,7 +110,8 @@ def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _content(document: dict[str, Any], name: str, encode: Encode | None, always: bool) -> bytes | None:
-    binary, decoded = f"{name}_base64", f"{name}_decoded"
+    binary = f"{name}_base64"
+    decoded = f"{name}_decoded"
     if binary in document and name in document:
         raise ValueError(f'it has both "{name}" and "{binary}"')
     if decoded in document and (always or not document.keys() & {name, binary}):

@@ -81,7 +81,9 @@ def set_aside_records(
         for record in decoded:
             if record.offset >= entry.first_offset and (entry.end_offset is None or record.offset < entry.end_offset):
                 counts.records += 1
-                key, value, headers = record.key, record.value, list(record.headers)
+                key = record.key
+                value = record.value
+                headers = list(record.headers)
                 yield ConsumerRecord(
                     topic=entry.topic,
                     partition=entry.partition,
@@ -158,13 +160,18 @@ def _intact_batches(
     data: bytes, read: Callable[[int], bytes], base_offset: int, counts: ExportCounts
 ) -> Iterator[tuple[RecordBatchHeader, bytes]]:
     """Yields the batches of one segment file that pass their checks. `data` is its beginning; `read` gets more."""
-    at, position, is_at_end = 0, len(data), not data
+    at = 0
+    position = len(data)
+    is_at_end = not data
     while at < len(data) or not is_at_end:
         header = parse_header(data, at) if len(data) - at >= HEADER_SIZE else None
         may_be_batch = header is None or _is_plausible(header, base_offset)
         if may_be_batch and not is_at_end and (header is None or at + header.size_bytes > len(data)):
             more = _read_at_least(read, position, 1 if header is None else at + header.size_bytes - len(data))
-            data, at, position, is_at_end = data[at:] + more, 0, position + len(more), not more
+            data = data[at:] + more
+            at = 0
+            position = position + len(more)
+            is_at_end = not more
         elif may_be_batch and header is not None and _is_complete(data, at):
             yield header, data[at : at + header.size_bytes]
             at += header.size_bytes

@@ -24,7 +24,7 @@ def state_of(entry: OpenTransaction) -> str:
 
 
 def records_waiting(entry: OpenTransaction) -> int:
-    """Returns how many offsets of the partition consumers with read_committed cannot read because of this transaction."""
+    """Returns how many offsets this transaction hides from consumers with read_committed."""
     return max(0, entry.high_watermark - entry.start_offset)
 
 

@@ -61,7 +61,9 @@ def plan_trim(admin: Admin, topic: str, partitions: Set[int], before: Position) 
     plan = []
     for name in names:
         offsets = by_partition.get(name, {})
-        start, end, new_start = offsets.get(EARLIEST), offsets.get(LATEST), target.new_offset(name, None, offsets)
+        start = offsets.get(EARLIEST)
+        end = offsets.get(LATEST)
+        new_start = target.new_offset(name, None, offsets)
         if start is None or end is None or new_start is None:
             raise LeaderNotAvailableError(f"{name} has no leader, so nothing was deleted; `klamm status` says why")
         if before.offset > end:

@@ -125,7 +125,10 @@ def readable_value(name: str, value: str | None) -> str | None:
     if unit_ms := _unit_ms(name):
         return duration_text(int(value) * unit_ms)
     exact = [f"{int(value) // size} {unit}" for unit, size in _SIZES.items() if int(value) % size == 0]
-    return min(exact, key=len) + "/s" * is_rate if exact else None
+    if not exact:
+        return None
+    shortest = min(exact, key=len)
+    return f"{shortest}/s" if is_rate else shortest
 
 
 def shown_value(name: str, value: str | None) -> str | None:

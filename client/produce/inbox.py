@@ -56,7 +56,8 @@ async def find_inbox(cluster: ClusterClient, inbox: str, timeout_ms: float) -> N
     :raises InvalidTopicError: there is none
     :raises KafkaTimeoutError: no broker has answered in time
     """
-    looks, reason = 0, "no broker has answered yet"
+    looks = 0
+    reason = "no broker has answered yet"
     try:
         async with asyncio.timeout(max(1.0, timeout_ms) / 1000):
             while looks < _LOOKS:

@@ -191,11 +191,14 @@ class ProduceStream:
         return self._channels.stub(address).ProduceStream(wait_for_ready=False)
 
     def _use(self, call: Any, address: BrokerAddress) -> None:
-        self._call, self.address = call, address
+        self._call = call
+        self.address = address
         self._reader = self._start(self._read(call))
 
     def _end_call(self) -> None:
-        call, self._call, self._reader = self._call, None, None
+        call = self._call
+        self._call = None
+        self._reader = None
         self._writing = False
         self.address = None
         if call is not None:

@@ -120,7 +120,8 @@ class ProducerBatch:
         batch = self
         while batch.parts is not None:
             first, part = next(entry for entry in reversed(batch.parts) if entry[0] <= index)
-            batch, index = part, index - first
+            batch = part
+            index -= first
         return batch, index
 
     def _finish(self) -> None:

@@ -168,7 +168,8 @@ class ProducerCore:
         elif key is not None:
             queue = known.queues[self._key_hashes.partition(key, known.partition_count)]
         else:
-            sticky, queue = known.sticky, known.sticky_queue
+            sticky = known.sticky
+            queue = known.sticky_queue
         accumulator = self._accumulator
         if accumulator.limit_bytes < 0:
             self._refuse_to_nest()

@@ -51,10 +51,12 @@ class ProducerSession:
         await end_tasks(running)
 
     async def _run(self) -> None:
-        backoff, now_s = Backoff(self._random), asyncio.get_running_loop().time
+        backoff = Backoff(self._random)
+        now_s = asyncio.get_running_loop().time
         while True:
             wait_ms = backoff.next_ms()
-            asked, began_s = self._heartbeat(), now_s()
+            asked = self._heartbeat()
+            began_s = now_s()
             try:
                 response: ProducerSessionResponse = await self._coordinator.stay_connected(
                     "HoldProducerSession", self._heartbeat, HEARTBEAT_S

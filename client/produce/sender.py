@@ -248,7 +248,8 @@ class Sender:
         """Returns the content of the next request to a broker: one batch per partition, as many as fit. Needs the
         lock.
         """
-        size, size_max = 0, min(self._config.max_request_size, REQUEST_SIZE_MAX)
+        size = 0
+        size_max = min(self._config.max_request_size, REQUEST_SIZE_MAX)
         taken: list[tuple[SentBatch, Leader]] = []
         if self._transactions is not None and self._transactions.has_failed:
             return taken

@@ -119,7 +119,8 @@ class Membership:
                 await self._pause(error)
 
     async def _join_in_time(self, subscription: pb.Subscription) -> JobStream:
-        timeout_ms, last = self._config.default_api_timeout_ms, "no response"
+        timeout_ms = self._config.default_api_timeout_ms
+        last = "no response"
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000):
                 while True:
@@ -196,7 +197,7 @@ class Membership:
             raise
 
     def _choose(self, subscription: pb.Subscription) -> BrokerAddress:
-        """Returns a random leader, so that members spread as partitions do; any broker if all leaders have just failed."""
+        """Returns a random leader, so that members spread as partitions do, or any broker if all leaders failed."""
         brokers = [BrokerAddress(broker.host, broker.port) for broker in self._cluster.cache.brokers.values()]
         if not brokers:
             raise NodeNotReadyError("the cluster has no running broker")

@@ -142,7 +142,8 @@ class ShareRuntime:
 
     def _changed(self) -> None:
         """Wakes takers and schedules the next step, after a caller has changed the core. Needs the lock."""
-        core, now_ms = self._core, self._now_ms()
+        core = self._core
+        now_ms = self._now_ms()
         for taker in core.to_wake():
             taker.wake()
         due_ms = now_ms if core.changes.done else max(now_ms, core.due_at_ms(now_ms))
@@ -158,7 +159,8 @@ class ShareRuntime:
     # --- on the background loop ------------------------------------------------------------------------------------
 
     def _step(self) -> None:
-        core, changes = self._core, self._core.changes
+        core = self._core
+        changes = self._core.changes
         with self._lock:
             now_ms = self._now_ms()
             for session, request in core.requests(now_ms):
@@ -168,7 +170,10 @@ class ShareRuntime:
             self._set_timer(min(core.due_at_ms(now_ms), self._check_streams(now_ms), expected_ms), now_ms)
             takers = core.to_wake(every=self.is_stopped or self._refusal is not None)
             self._note_failure()
-            done, lost, changes.done, changes.lost = changes.done, changes.lost, [], []
+            done = changes.done
+            lost = changes.lost
+            changes.done = []
+            changes.lost = []
         for delivery in lost:
             self._report(delivery)
         for wake in [
@@ -179,7 +184,8 @@ class ShareRuntime:
 
     def _check_streams(self, now_ms: int) -> float:
         """Ends the streams that are no longer needed or do not respond. Returns when to check again."""
-        timeout_ms, check_at_ms = self.config.request_timeout_ms, math.inf
+        timeout_ms = self.config.request_timeout_ms
+        check_at_ms = math.inf
         for session, stream in self._streams.items():
             deadline_ms = session.waits_since_ms + timeout_ms
             if deadline_ms <= now_ms:
@@ -238,7 +244,8 @@ class ShareRuntime:
                     with self._lock:
                         if session is self._core.current:
                             self._core.retire(self._now_ms())
-                        held, waited_ms = session.held(), max(0, self._now_ms() - session.waits_since_ms)
+                        held = session.held()
+                        waited_ms = max(0, self._now_ms() - session.waits_since_ms)
                     if not held:
                         return
                     async with asyncio.timeout((self.config.request_timeout_ms - waited_ms) / 1000):

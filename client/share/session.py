@@ -98,7 +98,9 @@ class Session:
 
     def resume(self, now_ms: int) -> None:
         """Repeats all that has no result on the new stream, and renews all locks to learn which are left."""
-        self.credit, self.send_by_ms, self.renew_at_ms = 0, now_ms, now_ms
+        self.credit = 0
+        self.send_by_ms = now_ms
+        self.renew_at_ms = now_ms
         self._unsent = [
             _acknowledgement(delivery, outcome) for (_, outcome), (_, delivery) in self._unconfirmed.items()
         ]
@@ -117,7 +119,8 @@ class Session:
     def stop(self, now_ms: int) -> None:
         """Withdraws the credit. Jobs may still arrive until the broker says that it has stopped."""
         if self.credit > 0:
-            self._must_stop, self.send_by_ms = True, now_ms
+            self._must_stop = True
+            self.send_by_ms = now_ms
 
     def acknowledge(
         self, delivery: Delivery, outcome: pb.Outcome.ValueType, reason: str, now_ms: int, by_ms: int
@@ -148,7 +151,9 @@ class Session:
 
     def request(self, take: int) -> pb.TakeJobsRequest:
         """Returns the next request, with all acknowledgements that have gathered."""
-        unsent, self._unsent, self.send_by_ms = self._unsent, [], math.inf
+        unsent = self._unsent
+        self._unsent = []
+        self.send_by_ms = math.inf
         self.credit += take
         stop, self._must_stop = self._must_stop, False
         return pb.TakeJobsRequest(acknowledgements=unsent, take=take, stop=stop)
@@ -172,11 +177,14 @@ class Session:
             self.lose(delivery, error)
         for delivery in self.unconfirmed():
             self.finish(delivery, error)
-        self._locked, self._unconfirmed, self._unsent = {}, {}, []
+        self._locked = {}
+        self._unconfirmed = {}
+        self._unsent = []
 
     def finish(self, delivery: Delivery, error: KafkaError | None) -> None:
         if not delivery.is_done:
-            delivery.error, delivery.is_done = error, True
+            delivery.error = error
+            delivery.is_done = True
             self._changes.done.append(delivery)
             if error is not None:
                 self.lose(delivery, error)

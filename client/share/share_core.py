@@ -217,19 +217,22 @@ class ShareCore:
     @property
     def _claims(self) -> int:
         """The number of jobs that callers would begin now."""
-        free, callers = self._free, len(self._takers) or int(self._will_ask_again)
+        free = self._free
+        callers = len(self._takers) or int(self._will_ask_again)
         return callers if free is None else min(free, callers)
 
     def _shortfall(self, now_ms: int) -> tuple[int, bool]:
         """Returns how many more jobs to ask for, and whether that is worth a request of its own."""
         if self.current is None:
             return 0, False
-        finished, waiting = self._finished_ms, next(iter(self._takers), None)
+        finished = self._finished_ms
+        waiting = next(iter(self._takers), None)
         if waiting is not None and waiting.waits_since_ms is not None and not self._in_work:
             now_ms = max(waiting.waits_since_ms, self._settled_at_ms)
         while finished and finished[0] < now_ms - self._paused_ms - PACE_WINDOW_MS:
             finished.popleft()
-        claims, stock = self._claims, len(self._ready) + self.current.credit
+        claims = self._claims
+        stock = len(self._ready) + self.current.credit
         # A caller that hands jobs on comes back at once for each free place.
         wanted = len(finished) + ((self._free or claims) if self._takers else claims)
         missing = max(0, wanted - stock)
@@ -237,7 +240,8 @@ class ShareCore:
 
     @property
     def _return_at_ms(self) -> float:
-        ready, claims = self._ready, self._claims
+        ready = self._ready
+        claims = self._claims
         if not ready:
             return math.inf
         unclaimed_ms = ready[claims].arrived_ms + UNCLAIMED_MS if len(ready) > claims else math.inf

@@ -361,17 +361,22 @@ class GroupMember:
                 for member_id, assignment in instruction.assignments.items()
             ],
         )
-        code, message, assignment = ErrorCode.NONE, "", b""
+        code = ErrorCode.NONE
+        message = ""
+        assignment = b""
         try:
             timeout_ms = self._config.max_poll_interval_ms + _JOIN_MARGIN_MS
             response: pb.SyncGroupResponse = await self._coordinator.call_patiently("SyncGroup", request, timeout_ms)
-            code, message, assignment = ErrorCode.of(response.error_code), response.error_message, response.assignment
+            code = ErrorCode.of(response.error_code)
+            message = response.error_message
+            assignment = response.assignment
             if code is ErrorCode.NONE:
                 if assignment:  # a group leader may leave out a member
                     ConsumerProtocolAssignment.decode(assignment)
                 logger.info("group_synced group=%s generation=%d", self.group_id, instruction.generation_id)
         except KafkaError as error:
-            code, message = _code_of(error), str(error)
+            code = _code_of(error)
+            message = str(error)
         if code is not ErrorCode.NONE:
             logger.info("group_sync_failed group=%s error=%s %s", self.group_id, code.name, message)
             self._coordinator.note(code)

@@ -170,8 +170,10 @@ class Archive:
         """
         check_plain(self.folder / MANIFEST, self.folder / CREDENTIALS)
         check_tree(self.folder / "topics")
-        path, copy_path = self.folder / MANIFEST, self.folder / _MANIFEST_COPY
-        manifest, refusal = None, None
+        path = self.folder / MANIFEST
+        copy_path = self.folder / _MANIFEST_COPY
+        manifest = None
+        refusal = None
         try:
             manifest, is_intact = _read_manifest(path)
             if is_intact:
@@ -368,7 +370,8 @@ class ArchivedPartition:
         for path, first_offset, next_file_offset in reversed(files) if backwards else files:
             if known or path.name not in self._file_ends:
                 self._check_plain(path)
-                data, end_offset = _readable_bytes(path), self._file_ends.get(path.name)
+                data = _readable_bytes(path)
+                end_offset = self._file_ends.get(path.name)
                 yield path, data, scan_file(data, first_offset, end_offset, next_file_offset, self._owner_id)
 
     def _check_plain(self, path: Path) -> None:
@@ -420,7 +423,9 @@ class ArchivedPartition:
         epoch = record.leader_epoch or 0
         if self._builder is None or epoch != self._leader_epoch or not self._append(record):
             self._write_batch()
-            self._builder, self._base_offset, self._leader_epoch = new_builder(BATCH_BYTES), record.offset, epoch
+            self._builder = new_builder(BATCH_BYTES)
+            self._base_offset = record.offset
+            self._leader_epoch = epoch
             self._append(record)
         self.end_offset_written = record.offset + 1
 

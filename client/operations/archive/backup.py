@@ -138,12 +138,14 @@ async def back_up(
 
             replaced: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
             for topic in sorted(chosen, key=lambda info: not _has_dead_letters(archived.get(info.main_topic))):
-                already, skipped = copied.records, len(copied.skipped)
+                already = copied.records
+                skipped = len(copied.skipped)
                 try:
                     if topic.name in unchecked:
                         raise unchecked[topic.name]
                     if topic.delays_for:
-                        files, logs = archive.partition_of(archived[topic.name], 0), list[range]()
+                        files = archive.partition_of(archived[topic.name], 0)
+                        logs = list[range]()
                         begin = await _copy_scheduled(files, admin, consumer, sources[topic.main_topic], copied)
                         replaced[topic.main_topic] = topic.name, begin
                     else:
@@ -183,7 +185,8 @@ async def _chosen(
     if names and with_schemas and SCHEMAS_TOPIC not in names and SCHEMAS_TOPIC in await admin.list_topics():
         names = [*names, SCHEMAS_TOPIC]
     topics = [topic for topic in await admin.describe_topics(names or None) if names or not topic.is_internal]
-    mains, sources = {topic.main_topic for topic in topics}, defaultdict(list)
+    mains = {topic.main_topic for topic in topics}
+    sources = defaultdict(list)
     for topic in sorted(await admin.describe_topics(), key=lambda topic: topic.name):
         if topic.delays_for and topic.main_topic in mains:
             sources[topic.main_topic].append(topic)
@@ -210,7 +213,8 @@ def _has_dead_letters(topic: ArchivedTopic | None) -> bool:
 
 def _completed(archive: Archive, topic: ArchivedTopic, began_at: str, logs: list[range]) -> ArchivedTopic:
     sizes = archive.sizes_bytes(topic)
-    starts, ends = [log.start for log in logs], [log.stop for log in logs]
+    starts = [log.start for log in logs]
+    ends = [log.stop for log in logs]
     topic = replace(archive.with_file_ends(topic), start_offsets=starts, end_offsets=ends)
     return replace(topic, is_complete=True, complete_at=began_at, sizes_bytes=sizes)
 
@@ -330,7 +334,8 @@ async def _describe(
     except KafkaError as error:
         if not error.retriable and not isinstance(error, KafkaTimeoutError):
             raise
-        groups, share_groups = None, {}
+        groups = None
+        share_groups = {}
         copied.skipped.append(f"the offsets of groups: {error}")
     everywhere = ConfigResource(ConfigResourceType.BROKER, "")
     resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
@@ -378,7 +383,8 @@ async def _offsets(
 
     :raises KafkaError: some group has no coordinator. Left out, it would lose its offsets of earlier backups, too
     """
-    groups, share_groups = {}, {}
+    groups = {}
+    share_groups = {}
     for listing in await admin.list_consumer_groups(complete=True):
         if listing.type == SHARE:
             if stored := await read_share_group(admin, listing.group_id, topics):
@@ -459,7 +465,9 @@ async def _copy_scheduled(
             partitions = [TopicPartition(topic.name, info.partition) for info in topic.partitions]
             ends = await consumer.beginning_offsets(partitions)
             for _ in range(_ROUNDS_MAX):
-                done, ends, left_out = ends, await consumer.end_offsets(partitions), Copied()
+                done = ends
+                ends = await consumer.end_offsets(partitions)
+                left_out = Copied()
                 begins = {partition: begin for partition, begin in done.items() if begin < ends[partition]}
                 async for record in read_range(admin, consumer, topic, begins, ends, left_out):
                     files.add(record._replace(offset=next(offsets), leader_epoch=0))
@@ -489,7 +497,8 @@ async def _copy(
     copied.skipped += [
         f"{topic.name}-{info.partition}: it has no leader" for info in topic.partitions if info.leader is None
     ]
-    starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+    starts = await consumer.beginning_offsets(partitions)
+    ends = await consumer.end_offsets(partitions)
     files: dict[TopicPartition, ArchivedPartition] = {}
     begins: dict[TopicPartition, int] = {}
     gaps: Counter[TopicPartition] = Counter()  # offsets without a record, in partitions that were copied before
@@ -503,7 +512,8 @@ async def _copy(
         if has_until is not None:
             gaps[partition] = ends[partition] - has_until
         if begin < ends[partition]:
-            files[partition], begins[partition] = archived, begin
+            files[partition] = archived
+            begins[partition] = begin
     try:
         async for record in read_range(admin, consumer, topic, begins, ends, copied):
             partition = TopicPartition(topic.name, record.partition)
@@ -535,7 +545,8 @@ async def read_range(
     consumer.resume(*begins)  # the comparison may have paused them
     for partition, begin in begins.items():
         consumer.seek(partition, begin)
-    left, moved_s = set(begins), monotonic()
+    left = set(begins)
+    moved_s = monotonic()
     while left:
         try:
             polled = await consumer.poll(_POLL_MS, _RECORDS_A_POLL)

@@ -30,7 +30,8 @@ async def compare(
     The consumer must have `auto_offset_reset="none"`.
     """
     archived = {} if before is None else {topic.topic_id: topic for topic in before.topics}
-    cut_back, unchecked = set(), {}
+    cut_back = set()
+    unchecked = {}
     for topic in topics:
         known = archived.get(str(topic.topic_id))
         try:
@@ -52,7 +53,8 @@ async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncC
     if not lasts:
         return False
     partitions = list(lasts)
-    starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+    starts = await consumer.beginning_offsets(partitions)
+    ends = await consumer.end_offsets(partitions)
     if any(ends[partition] <= last.offset for partition, (last, _) in lasts.items()):
         return True
     offsets = {partition: last.offset for partition, (last, _) in lasts.items() if starts[partition] <= last.offset}
@@ -69,7 +71,9 @@ async def _records_at(consumer: AsyncConsumer, offsets: Mapping[TopicPartition, 
     consumer.assign(list(offsets))
     for partition, offset in offsets.items():
         consumer.seek(partition, offset)
-    by_partition, left, moved_s = {}, set(offsets), monotonic()
+    by_partition = {}
+    left = set(offsets)
+    moved_s = monotonic()
     while left:
         for partition, (record, *_) in (await consumer.poll(_POLL_MS, 1)).items():
             if record.offset == offsets[partition]:

@@ -12,7 +12,10 @@ from .archive import Archive, ArchivedTopic, Damage
 from .scan import IntactBatch
 
 Read = Callable[[TopicPartition, int, int], AsyncIterator[ConsumerRecord]]
-"""Yields all committed records from the first offset to the second. :raises KafkaError: it cannot get all"""
+"""Yields all committed records from the first offset to the second.
+
+:raises KafkaError: it cannot get all
+"""
 
 
 async def repair(
@@ -33,13 +36,15 @@ async def repair(
     repaired: list[Damage] = []
     lost: list[Damage] = []
     for number in (info.partition for info in topic.partitions if info.leader is not None):
-        partition, files = TopicPartition(topic.name, number), archive.partition_of(known, number)
+        partition = TopicPartition(topic.name, number)
+        files = archive.partition_of(known, number)
         for path, data, parts in files.scan():
             if all(isinstance(part, IntactBatch) for part in parts):
                 continue
             log_start = (await consumer.beginning_offsets([partition]))[partition]
             log_end = (await consumer.end_offsets([partition]))[partition]
-            lost_here, has_gaps = [], False
+            lost_here = []
+            has_gaps = False
             with files.replacing(path) as writer:
                 for part in parts:
                     if isinstance(part, IntactBatch):
@@ -48,7 +53,8 @@ async def repair(
                     first = part.first_offset
                     end = max(first, log_end) if part.end_offset is None else part.end_offset
                     begin = min(max(first, log_start), end)
-                    until, count = max(begin, min(end, log_end)), 0
+                    until = max(begin, min(end, log_end))
+                    count = 0
                     if begin < until:
                         async for record in read(partition, begin, until):
                             writer.add(record)

@@ -84,7 +84,8 @@ async def restore(
         differing = await _differing_settings(admin, manifest)
         is_empty = not topics and not await _may_have_topics(admin, await _in_use(consumer, there))
         cluster = await admin.describe_cluster()
-        is_elsewhere, brokers = cluster.cluster_id != manifest.cluster_id, len({b.node_id for b in cluster.brokers})
+        is_elsewhere = cluster.cluster_id != manifest.cluster_id
+        brokers = len({b.node_id for b in cluster.brokers})
         if with_rights or (is_empty and is_elsewhere):  # first, so that no record is there without its ACLs
             await restore_rights(admin, archive, manifest, restored)
         elif not topics:
@@ -94,7 +95,8 @@ async def restore(
         else:  # before the topics, or a shorter retention could delete their old records at once
             await restore_cluster_settings(admin, manifest, restored)
         for topic in await _with_lifetime(admin, chosen, on_progress):
-            count, factor = 0, min(topic.replication_factor, brokers)
+            count = 0
+            factor = min(topic.replication_factor, brokers)
             if topic.name not in there and factor < topic.replication_factor:
                 why = "the cluster has no more brokers"
                 on_progress(f"{topic.name}: the replication factor is {factor}, not {topic.replication_factor}: {why}")
@@ -135,7 +137,8 @@ async def _ladders(
 
     :raises KafkaConfigurationError: other delayed records wait for the topic
     """
-    names, ids = {topic.topic_id: topic.name for topic in chosen}, {str(topic.topic_id) for topic in there.values()}
+    names = {topic.topic_id: topic.name for topic in chosen}
+    ids = {str(topic.topic_id) for topic in there.values()}
     by_age = sorted(manifest.topics, key=lambda topic: topic.complete_at or "")
     newest = {names[bound]: ladder for ladder in by_age if (bound := ladder.settings.get(BINDING)) and bound in names}
     ladders = {

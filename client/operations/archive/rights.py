@@ -30,7 +30,8 @@ async def note_missing_rights(admin: AsyncAdmin, manifest: Manifest, restored: R
         users = set(manifest.users) - await _users(admin) if manifest.users else set()
         acls = await _missing_acls(admin, manifest, restored)
     except ClusterAuthorizationFailedError:
-        users, acls = set(manifest.users), manifest.access_control_entries()
+        users = set(manifest.users)
+        acls = manifest.access_control_entries()
     restored.rights_left_out = [*map(_user_in_words, sorted(users)), *map(_acl_in_words, acls)]
 
 

@@ -52,7 +52,8 @@ def scan_file(
         if belongs_to(batch.header, owner_id)
     ]
     parts: list[IntactBatch | DamagedPart] = []
-    position, offset = 0, first_offset
+    position = 0
+    offset = first_offset
     for index, batch in enumerate(batches):
         header = batch.header
         following = batches[index + 1].header.base_offset if index + 1 < len(batches) else header.next_offset
@@ -62,7 +63,8 @@ def scan_file(
         if batch.position > position:
             parts.append(DamagedPart(position, offset, header.base_offset))
         parts.append(batch)
-        position, offset = batch.position + header.size_bytes, header.next_offset
+        position = batch.position + header.size_bytes
+        offset = header.next_offset
     if position < len(data) or not parts or (end_offset is not None and offset < end_offset):
         parts.append(DamagedPart(position, offset, limit))
     return parts

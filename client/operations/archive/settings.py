@@ -27,7 +27,8 @@ async def read_group_settings(admin: AsyncAdmin) -> dict[str, Mapping[str, str]]
 
     :raises GroupAuthorizationFailedError: the user may not see those of a group
     """
-    resources, settings = await admin.list_config_resources([ConfigResourceType.GROUP]), {}
+    resources = await admin.list_config_resources([ConfigResourceType.GROUP])
+    settings = {}
     for start in range(0, len(resources), _RESOURCES_A_REQUEST):
         try:
             described = await admin.describe_configs(resources[start : start + _RESOURCES_A_REQUEST])

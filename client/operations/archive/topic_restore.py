@@ -35,9 +35,12 @@ class TopicRestore:
     """A topic of a backup on its way into a cluster."""
 
     def __init__(self, archive: Archive, topic: ArchivedTopic, admin: AsyncAdmin) -> None:
-        self._archive, self._topic, self._admin = archive, topic, admin
+        self._archive = archive
+        self._topic = topic
+        self._admin = admin
         self._files = {TopicPartition(topic.name, n): archive.partition_of(topic, n) for n in range(topic.partitions)}
-        self._has_schemas, self._must_be_empty = is_schema_log(archive, topic), False
+        self._has_schemas = is_schema_log(archive, topic)
+        self._must_be_empty = False
         self.logs: Final = {name: archive.offsets(topic, name.partition) for name in self._files}
         self.damage: Final = archive.damage(topic)
         # The name stays when the backup grows. It changes after a repair, because skipped records cannot be added.
@@ -80,7 +83,8 @@ class TopicRestore:
 
     async def run(self, there: TopicInfo | None, settings: dict[str, str], replication_factor: int) -> int:
         """Makes the topic a copy with these settings, fills it, and opens it. Returns the number of new records."""
-        name, as_copy = self._topic.name, {COPY_OF: self._source}
+        name = self._topic.name
+        as_copy = {COPY_OF: self._source}
         is_new = there is None
         if there is None:
             await self._admin.create_topics(
@@ -105,13 +109,14 @@ class TopicRestore:
         return sum(counts)
 
     async def loses_records(self) -> bool:
-        """Returns True if the topic has already lost its first records again, or they are older or more than it keeps."""
+        """Returns True if retention has already deleted the first restored records, or is going to."""
         settings = await read_topic_settings(self._admin, self._topic.name)
         if "delete" not in settings["cleanup.policy"]:
             return False
         if any(start > self.logs[partition].start for partition, start in (await self._offsets(EARLIEST)).items()):
             return True
-        retention_ms, retention_bytes = int(settings["retention.ms"]), int(settings["retention.bytes"])
+        retention_ms = int(settings["retention.ms"])
+        retention_bytes = int(settings["retention.bytes"])
         if any(0 <= retention_bytes < files.size_bytes() for files in self._files.values()):
             return True
         firsts = (next(files.records(), None) for files in self._files.values())
@@ -122,7 +127,8 @@ class TopicRestore:
     async def send_delayed(self, ladder: ArchivedTopic, settings: dict[str, Any]) -> int:
         """Sends the records of a ladder to the topic's inbox, as a producer with these settings. Returns how many."""
         await self._admin.ensure_delays(self._topic.name)
-        inbox, count = self._topic.name + INBOX_SUFFIX, 0
+        inbox = self._topic.name + INBOX_SUFFIX
+        count = 0
         async with AsyncProducer(**{**settings, **FOR_ANY_RECORD, "compression_type": self._codec}) as producer:
             for saved in self._archive.partition_of(ladder, 0).batches():
                 for sent in [await producer.send(inbox, r.value, r.key, r.headers, 0, r.timestamp) for r in saved]:
@@ -131,7 +137,9 @@ class TopicRestore:
         return count
 
     async def _fill(self, partition: TopicPartition, topic_id: TopicId, batch_bytes: int) -> int:
-        log, count, end = self.logs[partition], 0, await self._end(partition, topic_id)
+        log = self.logs[partition]
+        count = 0
+        end = await self._end(partition, topic_id)
         while end < log.stop:
             for saved in self._files[partition].batches(since=end):
                 if records := without_lost_races(saved, self._topic) if self._has_schemas else saved:
@@ -150,12 +158,14 @@ class TopicRestore:
         self, there: TopicInfo, consumer: AsyncConsumer, ends: dict[TopicPartition, int]
     ) -> int | None:
         """Looks the topic's last records, or all schemas, up in the backup. None if one differs or was never there."""
-        count, left_out = 0, Copied()
+        count = 0
+        left_out = Copied()
         for name, files in self._files.items():
             end = min(ends[name], self.logs[name].stop)
             begin = 0 if self._has_schemas else max(0, end - _COMPARED_OFFSETS)
             lost = [range(d.first_offset, d.end_offset or end) for d in self.damage if d.partition == name.partition]
-            saved, begins = files.records(since=begin), {name: begin} if end else {}
+            saved = files.records(since=begin)
+            begins = {name: begin} if end else {}
             async for record in read_range(self._admin, consumer, there, begins, {name: end}, left_out):
                 if not any(record.offset in offsets for offsets in lost):
                     twin = next((archived for archived in saved if archived.offset >= record.offset), None)
@@ -189,7 +199,8 @@ def _batches_of(records: list[DecodedRecord], size_bytes_max: int, codec: int) -
     """Builds batches without a producer id. A record that is too large gets one of its own."""
     left = records[::-1]
     while left:
-        builder, base = new_builder(size_bytes_max), left[-1].offset
+        builder = new_builder(size_bytes_max)
+        base = left[-1].offset
         while left and builder.append((r := left[-1]).offset - base, r.timestamp, r.key, r.value, r.headers):
             left.pop()
         batch = build_batch(builder, codec)

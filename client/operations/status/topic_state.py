@@ -32,8 +32,8 @@ def topic_state(topic: TopicInfo, full_brokers: Container[int | None], reported:
     offline = sum(partition.leader is None for partition in topic.partitions)
     full = sum(partition.leader in full_brokers for partition in topic.partitions)
     under = sum(map(is_under_replicated, topic.partitions))
-    problems = [f"{offline} offline"] * bool(offline) + [f"{under} under-replicated"] * bool(under)
-    problems += [f"{full} on a full disk"] * bool(full)
+    counts = {"offline": offline, "under-replicated": under, "on a full disk": full}
+    problems = [f"{count} {problem}" for problem, count in counts.items() if count]
     state = ", ".join([*problems, *fault_counts(topic.name, reported)]) or HEALTHY
     return f"{state}, read-only copy" if topic.is_copy else state
 

@@ -74,15 +74,19 @@ async def verify(
 
 async def _walk(walks: Sequence[PartitionWalk], on_progress: Callable[[Progress], None]) -> None:
     total = sum(walk.size_bytes + _EMPTY_PARTITION_BYTES for walk in walks)
-    done, partitions_done = 0.0, 0
+    done = 0.0
+    partitions_done = 0
 
     async def go(walk: PartitionWalk) -> None:
         nonlocal done, partitions_done
-        weight, counted, goes_on = walk.size_bytes + _EMPTY_PARTITION_BYTES, 0.0, True
+        weight = walk.size_bytes + _EMPTY_PARTITION_BYTES
+        counted = 0.0
+        goes_on = True
         while goes_on:
             goes_on = await walk.step()
             share = max(counted, walk.share_done) if goes_on else 1.0
-            done, counted = done + weight * (share - counted), share
+            done = done + weight * (share - counted)
+            counted = share
             partitions_done += not goes_on
             on_progress(Progress(min(1.0, done / total), partitions_done, len(walks)))
 

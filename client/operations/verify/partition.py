@@ -29,7 +29,10 @@ SUSPECT_KEYS_MAX: Final = 500_000
 _POLL_S: Final = 0.1
 
 Ask = Callable[[int, DigestReplicaRequest], Awaitable[DigestReplicaResponse]]
-"""Sends a request to the broker with this id. :raises KafkaError: it does not respond"""
+"""Sends a request to the broker with this id.
+
+:raises KafkaError: it does not respond
+"""
 Responses = dict[int, DigestReplicaResponse]
 
 
@@ -73,7 +76,8 @@ class PartitionWalk:
 
     async def step(self) -> bool:
         """Compares the next span. Returns False when the walk is over."""
-        first, end = self._offset, self.result.end_offset
+        first = self._offset
+        end = self.result.end_offset
         if first >= end or not self._replicas:
             await self._check_suspects()
             return False
@@ -147,7 +151,8 @@ class PartitionWalk:
                 self._comparison.later(span.entries)
                 offset = span.next_offset
         known: dict[int, tuple[int, set[int]]] = {}  # by broker: the end of the span last read, and its offsets
-        finding, previous = None, None
+        finding = None
+        previous = None
         for suspect in self._comparison.suspects():
             holder = suspect.holders[0]
             if holder in self._replicas and suspect.offset >= known.get(holder, (0,))[0]:
