@@ -7,18 +7,14 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import sysconfig
-import traceback
 from collections.abc import Generator
 from dataclasses import asdict, replace
-from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Self
 
 import pytest
 from _pytest.runner import runtestprotocol
 
 from ...deploy.machine.polling import monotonic
-from ..delivery_checks import DeliveryError
 from ..program import ProgramError
 from .board import Board
 from .kit_run import KitRun
@@ -27,10 +23,6 @@ from .progress import Progress
 from .report import findings_lines, headline, run_line, summary_lines
 from .search import Exploration, explore, help_explore
 from .trial import Failure, FailureKind, Run, Trial
-
-_KIT_FOLDER: Final = str(Path(__file__).parents[1])
-_LIBRARY_FOLDERS: Final = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
-_READING_ERRORS: Final = (LookupError, ValueError, TypeError, AttributeError, ArithmeticError, StopIteration)
 
 
 def explore_item(
@@ -119,37 +111,24 @@ class _ItemRunner:
         if call.excinfo is not None and call.excinfo.errisinstance(pytest.skip.Exception):
             self._failures.append(Failure("skip", f"skipped: {call.excinfo.value}"))
         elif call.excinfo is not None:
-            self._failures.append(_failure_of(call.excinfo.value, getattr(self._item, "originalname", "")))
+            self._failures.append(_failure_of(call.excinfo.value))
         elif report.failed and not report.longreprtext.startswith("[XPASS(strict)]"):
             self._failures.append(Failure("assertion", report.longreprtext))
         if call.when == "call" or call.excinfo is not None:
             self._kit_run.finish(has_failed=bool(self._failures))
 
 
-def _failure_of(error: BaseException, test_name: str) -> Failure:
+def _failure_of(error: BaseException) -> Failure:
     if isinstance(error, TimeoutError) and isinstance(error.__cause__, AssertionError):
         return Failure("timeout", str(error.__cause__) or str(error))  # what `eventually` waited for says more
     is_plain = isinstance(error, AssertionError | ProgramError | TimeoutError | pytest.fail.Exception) and str(error)
-    return Failure(_kind_of(error, test_name), str(error) if is_plain else f"{type(error).__name__}: {error}")
+    return Failure(_kind_of(error), str(error) if is_plain else f"{type(error).__name__}: {error}")
 
 
-def _kind_of(error: BaseException, test_name: str) -> FailureKind:
-    if isinstance(error, DeliveryError) and error.kinds & {"doubled", "unordered"}:
-        return "doubled"
-    # A result that is missing often shows as a KeyError or the like.
-    if isinstance(error, (AssertionError, pytest.fail.Exception, *_READING_ERRORS)):
-        return "assertion"
+def _kind_of(error: BaseException) -> FailureKind:
     if isinstance(error, TimeoutError):
         return "timeout"
-    if isinstance(error, ProgramError):
-        return "crash"
-    # A service that runs in the test's thread raises through the test, from a function of its own.
-    frames = [frame.f_code for frame, _ in traceback.walk_tb(error.__traceback__)]
-    own = [code for code in frames if not code.co_filename.startswith(_LIBRARY_FOLDERS) and code.co_name[0] != "<"]
-    in_test = frames[next((index for index, code in enumerate(frames) if code.co_name == test_name), 0) :]
-    if any(code.co_filename.startswith(_KIT_FOLDER) for code in in_test):
-        return "assertion"
-    return "client_error" if own and own[-1].co_name == test_name else "crash"
+    return "crash" if isinstance(error, ProgramError) else "assertion"
 
 
 def _describe(reports: list[pytest.TestReport], exploration: Exploration, *, is_verbose: bool) -> list[str]:

@@ -16,7 +16,8 @@ _HINTS: Final = {
     "bad_record": "If your program may keep such a record, check the results with klamm.assert_exactly_once, which can "
     "tell an extra result from a loss. If it can never get one, skip the kind bad_record.",
     "refusal": "If your program stops at a refusal and loses nothing, start it with klamm.run, which restarts it, and "
-    "check the results with klamm.assert_exactly_once or klamm.assert_at_least_once. Or skip the kind refusal.",
+    "check the results with klamm.assert_exactly_once or klamm.assert_at_least_once. "
+    'If it must stay down, pass skip="refusal" to the mark, or --skip refusal to klamm check.',
     "second_copy": "If two copies of your program can never run at once, skip the kind second_copy.",
 }
 

@@ -17,10 +17,9 @@ REFUSAL: Final = "UNKNOWN_SERVER_ERROR"
 """An error that clients do not retry, and that does not blame the record."""
 MIXED: Final = "mixed"
 
-FailureKind = Literal["assertion", "doubled", "surplus", "timeout", "crash", "client_error", "skip"]
-"""`surplus`: a check of the kit has found extra results and nothing else, and has let the test continue. `doubled`: it
-has ended the test, because results are repeated or out of order. `crash`: the program ended or raised an error.
-`client_error`: a client raised one in the test's own code. `assertion`: any other failure."""
+FailureKind = Literal["assertion", "surplus", "timeout", "crash", "skip"]
+"""`surplus`: a check of the kit has found extra results and nothing else, and has let the test continue. `crash`: a
+program or thread has ended with an error. `assertion`: any other failure."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,15 +15,4 @@ def test_a_check_that_waits_in_vain_is_reported_in_its_own_words() -> None:
     orders, invoices = Side("orders", [Item(1), Item(2)]), Side("invoices", [Item(1)])
     with pytest.raises(WaitTimeoutError) as raised:
         eventually(lambda: check_counts(orders, invoices, may_repeat=True), timeout_s=0)
-    assert headline(Run(failure=_failure_of(raised.value, "test"))) == "order 2 has no invoice"
-
-
-def fail(error: Exception) -> None:
-    raise error
-
-
-@pytest.mark.parametrize(("error", "kind"), [(KeyError(2), "assertion"), (RuntimeError("not delivered"), "crash")])
-def test_a_result_that_a_helper_misses_is_not_a_crash_of_the_program(error: Exception, kind: str) -> None:
-    with pytest.raises(type(error)) as raised:
-        fail(error)
-    assert _failure_of(raised.value, "test_a_result_that_a_helper_misses_is_not_a_crash_of_the_program").kind == kind
+    assert headline(Run(failure=_failure_of(raised.value))) == "order 2 has no invoice"

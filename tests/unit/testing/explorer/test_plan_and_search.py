@@ -186,7 +186,7 @@ def test_a_failure_whose_fault_hit_nothing_is_not_blamed_on_it() -> None:
         ("bad_record", "surplus", False),
         ("bad_record", "assertion", True),
         ("bad_record", "crash", True),
-        ("refusal", "crash", False),
+        ("refusal", "crash", True),
         ("refusal", "assertion", True),
     ],
 )
@@ -194,6 +194,12 @@ def test_failures_that_a_correct_program_may_cause_do_not_count(family: str, kin
     exploration = explore(failing(has(family), kind), read_options(only=family))
     assert bool(exploration.findings) == counts
     assert any(line.startswith("Excused") for line in summary_lines(exploration)) != counts
+
+
+def test_a_program_that_stays_down_after_a_refusal_gets_both_remedies() -> None:
+    [finding] = explore(failing(has("refusal"), "crash"), read_options(only="refusal")).findings
+    advice = finding_lines(finding)[-1]
+    assert "klamm.run" in advice and 'skip="refusal"' in advice
 
 
 def test_the_summary_says_what_share_of_the_plan_was_tried() -> None:
