@@ -99,10 +99,10 @@ def check(
 
 
 def _prepare(kit: Kit, topics: list[TopicOptions], variables: dict[str, str]) -> None:
-    kit._variables = variables
+    kit.core.variables = variables
     for topic in topics:
         kit.topic(topic.name, topic.partitions, replicas=topic.replicas, settings=topic.settings)
-    kit._declare_topics()
+    kit.core.declare_topics()
 
 
 def _print_run(trial: Trial, run: Run) -> None:

@@ -67,7 +67,7 @@ class LocalCluster:
                 producer.send("orders", b"milk", partition=0).get()
     """
 
-    _before_disruption: tuple[Callable[[], object], ...] = ()
+    before_disruption: tuple[Callable[[], object], ...] = ()
     """The test kit's last chance to ask the brokers about their clients, before one is killed, stopped or paused."""
 
     def __init__(
@@ -542,7 +542,7 @@ class LocalCluster:
         return self._known_users
 
     def _announce_disruption(self) -> None:
-        for call in self._before_disruption:
+        for call in self.before_disruption:
             call()
 
     def _forget(self, spec: NodeSpec) -> None:

@@ -10,6 +10,7 @@ from ..client.operations.wording import did_you_mean
 from ..proto.identifiers import TopicPartition
 from .delivery_checks import DeliveryError, Item, Side, check_counts, check_order
 from .kit_client import KitClient
+from .kit_core import KitCore
 from .record import Record
 from .topic import AsyncTopic, Topic, described
 from .waiting import wait_for
@@ -33,9 +34,7 @@ class Identities(TypedDict, total=False):
 class Assertions:
     """The checks of `Kit`. They read each topic to its present end, and do not wait for the program."""
 
-    _client: KitClient
-    _excuses: Callable[[DeliveryError], bool] | None = None
-    """The explorer takes the errors that its fault may explain, so that the test's later checks still run."""
+    core: KitCore
 
     def assert_exactly_once(self, sources: Items, results: Items, **identities: Unpack[Identities]) -> None:
         """Asserts that each source has one result, and each result a source. Each side is a topic or a list.
@@ -75,24 +74,24 @@ class Assertions:
             check_order(*self._sides(sources, results, by, identities))
         else:
             identity = identities.get("result", identities.get("source"))
-            check_order(None, _side(self._client, sources, identity, _names(identities)[1], "results", by))
+            check_order(None, _side(self.core.client, sources, identity, _names(identities)[1], "results", by))
 
     def _check_counts(self, sources: Side, results: Side, *, may_repeat: bool) -> None:
         __tracebackhide__ = True
         try:
             check_counts(sources, results, may_repeat=may_repeat)
         except DeliveryError as error:
-            if self._excuses is None or not self._excuses(error):
+            if self.core.excuses is None or not self.core.excuses(error):
                 raise
 
     def _sides(self, sources: Items, results: Items, by: Reader | None, given: Identities) -> tuple[Side, Side]:
         __tracebackhide__ = True
         source_name, result_name = _names(given)
-        if self._client.bad_records.await_results is not None and "result" in given:
+        if self.core.client.bad_records.await_results is not None and "result" in given:
             given = {**given, "result": partial(_identity_or_self, given["result"])}
         return (
-            _side(self._client, sources, given.get("source"), source_name, "sources", is_complete=True),
-            _side(self._client, results, given.get("result"), result_name, "results", by),
+            _side(self.core.client, sources, given.get("source"), source_name, "sources", is_complete=True),
+            _side(self.core.client, results, given.get("result"), result_name, "results", by),
         )
 
 

@@ -110,7 +110,7 @@ class _Interruptions:
             self._kit = None
             self._added = {}
         if kit is not None:
-            kit._close()
+            kit.core.close()
         return [fault.problem for fault in added.values() if fault.problem]
 
 

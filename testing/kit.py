@@ -1,6 +1,7 @@
 """Kit: a cluster for tests, and everything that a test does with it. It is the object behind the fixture `klamm`.
 
 This is a facade. Each ability lives in a module of its own and has a few lines here, and in `AsyncKit` if it waits.
+The state is in `KitCore`, which the plugin and the explorer use, too.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, Unpack
+from typing import Any, Final, Self, TypeVar, Unpack
 
 from ..client.queue_settings import ATTEMPTS, BACKOFF, LOCK
 from ..deploy.control.fault import Fault
@@ -21,32 +22,23 @@ from ..deploy.machine.security_files import APP
 from ..deploy.machine.settings import as_texts
 from ..deploy.machine.waiting import Check, Condition
 from ..faults.fault_rule import FaultRule, RequestFilter, Selector
-from ..faults.messages import FINISH_CREATIONS
 from ..faults.seen_request import SeenRequest
 from ..proto.client_warnings.catalog import ClientWarning
 from ..proto.errors import KafkaError
 from .assertions import Assertions
 from .bad_record import BadRecord, BadRecordKind
 from .bucket import Bucket, bucket_url, settle
-from .cleaning import Baseline, Kept, clean, shapes, snapshot, user_topics
-from .cluster_rules import first_rules
-from .environment import Addresses, login_variables, variables_for
 from .fault_target import FaultTarget
-from .faults import AsyncFault, Faults, slow_broker
+from .faults import AsyncFault, slow_broker
 from .group import AsyncGroup, Group
-from .healing import await_health, restore_leaders, revive_nodes
+from .healing import await_health
 from .job_queue import AsyncQueue, Queue, ensure_queue
-from .kit_client import KitClient
+from .kit_core import KitCore
 from .moved_time import AsyncMovedTime, MovedTime
 from .program import AsyncProgram, Command, Program
-from .programs import Programs
 from .topic import AsyncTopic, Topic, ensure_topic
-from .unnoticed import Watch, expect_await, must_await
-from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, in_thread, wait_for
-from .warning_finder import WarningFinder
-
-if TYPE_CHECKING:
-    from .schema_cleaning import SchemaCleaner
+from .unnoticed import expect_await, must_await
+from .waiting import WAIT_SECONDS_MAX, Twin, awaitable, in_thread
 
 T = TypeVar("T")
 
@@ -89,8 +81,6 @@ class Kit(Assertions):
         `bucket`, topics can be tiered; give a URL, or True for a temporary folder. With `spare=False`,
         no further cluster is started ahead for a next test.
         """
-        self._owns_cluster = cluster is None
-        self._is_attached = False
         self.cluster: LocalCluster = cluster or LocalCluster(
             brokers,
             controllers,
@@ -105,15 +95,8 @@ class Kit(Assertions):
         """`klamm.time.advance(days=8)` ages sessions, transactions, records and offsets."""
         self.aio = AsyncKit(self)
         """The same calls for async code: `await klamm.aio.group("billing").wait_caught_up()`."""
-        self._client = KitClient(self.cluster)
-        self._programs = Programs(self._client, self.environment)
-        self._faults = Faults(self._client, self._programs)
-        self._watch = Watch()
-        self._warnings = WarningFinder(self.cluster)
-        self._baseline = Baseline([Kept(rules=first_rules(self.cluster))])
-        self._schema_cleaner: SchemaCleaner | None = None
-        self._addresses: Addresses | None = None  # those that the plugin has promised before the cluster started
-        self._variables: Mapping[str, str] = {}  # of `klamm_env`, as templates
+        self.core = KitCore(self.cluster, owns_cluster=cluster is None)
+        """The inner interface for Klamm's own plugin and tools. It can change in any version."""
 
     @classmethod
     def attach(cls, folder: str | Path | None = None) -> Self:
@@ -129,8 +112,8 @@ class Kit(Assertions):
         from .attached_cluster import AttachedCluster
 
         kit = cls(AttachedCluster(folder or default_folder()))
-        kit._is_attached = True
-        kit._watch.start()
+        kit.core.is_attached = True
+        kit.core.watch.start()
         return kit
 
     def __repr__(self) -> str:
@@ -147,18 +130,12 @@ class Kit(Assertions):
         if error is None:
             self.close()
         else:
-            self._close()
-
-    def _take_problems(self) -> list[str]:
-        """Returns why the test must fail although its own assertions hold."""
-        # The explorer judges a crash under its faults itself.
-        unnoticed = self._watch.take_problems(with_crashes=not self._faults.are_all_optional)
-        return [*unnoticed, *self._programs.problems(), *self._faults.problems()]
+            self.core.close()
 
     def _fail_after(self, clean_up: Callable[[], None]) -> None:
         __tracebackhide__ = True
         try:
-            if problems := self._take_problems():
+            if problems := self.core.take_problems():
                 raise AssertionError("\n".join(problems))
         finally:
             clean_up()
@@ -167,9 +144,7 @@ class Kit(Assertions):
 
     def start(self) -> Self:
         """Starts the kit's own cluster, and waits until it is ready."""
-        if self._owns_cluster:
-            self.cluster.start()
-        self._watch.start()
+        self.core.start()
         return self
 
     def close(self) -> None:
@@ -178,30 +153,17 @@ class Kit(Assertions):
         :raises AssertionError: a fault never fired, a call was never awaited, or a program or thread has crashed
         """
         __tracebackhide__ = True
-        self._fail_after(self._close)
-
-    def _close(self) -> None:
-        self._watch.stop()
-        try:
-            self._faults.end_interruptions()
-            self._programs.end(also_kept=True)
-            self._client.registry.close()
-            self._client.close()
-            if self._is_attached:
-                self._faults.end_own()
-        finally:
-            if self._owns_cluster or self._is_attached:
-                self.cluster.close()
+        self._fail_after(self.core.close)
 
     @property
     def bootstrap_servers(self) -> str:
         """The addresses for every Kafka client."""
-        return self.cluster.kafka_bootstrap_servers if self._addresses is None else self._addresses.kafka
+        return self.core.kafka_address
 
     @property
     def grpc_bootstrap_servers(self) -> str:
         """The addresses for Klamm's own client."""
-        return self.cluster.bootstrap_servers if self._addresses is None else self._addresses.grpc
+        return self.core.grpc_address
 
     @property
     def registry_url(self) -> str:
@@ -210,12 +172,8 @@ class Kit(Assertions):
         :raises DeployError: it is not installed, or did not start
         """
         __tracebackhide__ = True
-        self._client.registry.start()
-        return self._registry_address()
-
-    def _registry_address(self) -> str:
-        """Returns the registry's URL without starting it."""
-        return self._client.registry.url if self._addresses is None else self._addresses.registry
+        self.core.client.registry.start()
+        return self.core.registry_address
 
     def client_settings(self, client: str, user: str = APP, mechanism: str = "SCRAM-SHA-512") -> dict[str, Any]:
         """Returns what a client needs to connect, with the names of its library: "confluent-kafka", "kafka-python",
@@ -223,13 +181,12 @@ class Kit(Assertions):
         and `mechanism` matter in a secure cluster.
         """
         if client == REGISTRY_CLIENT:
-            self._client.registry.start()
+            self.core.client.registry.start()
         return self.cluster.client_settings(client, user, mechanism)
 
     def environment(self) -> dict[str, str]:
         """Returns the environment variables that point a program at the cluster."""
-        addresses = Addresses(self.bootstrap_servers, self.grpc_bootstrap_servers, self._registry_address())
-        return {**variables_for(addresses, self._variables), **login_variables(self.cluster.layout)}
+        return self.core.environment()
 
     def heal(self, *, timeout_s: float = WAIT_SECONDS_MAX) -> None:
         """Removes all faults, brings all nodes back, and waits until all replicas are in sync. Records stay.
@@ -237,7 +194,7 @@ class Kit(Assertions):
         :raises DeployError: the cluster does not get healthy
         """
         __tracebackhide__ = True
-        self._end_faults()
+        self.core.end_faults()
         await_health(self.cluster, timeout_s)
 
     def restore_from_bucket(self, *, back_up: bool = True, timeout_s: float = WAIT_SECONDS_MAX) -> None:
@@ -251,10 +208,10 @@ class Kit(Assertions):
         __tracebackhide__ = True
         bucket_url(self.cluster)
         if back_up:
-            self._client.await_metadata()
+            self.core.client.await_metadata()
             settle(self.cluster, "bucket_back_up", {}, "the bucket to have the newest state", timeout_s)
-        with self._client.registry.lock:
-            self._client.close()
+        with self.core.client.registry.lock:
+            self.core.client.close()
             self.cluster.restore_from_bucket()
 
     def reset(self) -> None:
@@ -268,55 +225,7 @@ class Kit(Assertions):
         :raises DeployError: the cluster does not get healthy
         """
         __tracebackhide__ = True
-        self._fail_after(self._reset)
-
-    def _reset(self) -> None:
-        __tracebackhide__ = True
-        self._end_faults()
-        if self.cluster.layout.is_testing:
-            self.time.forget()
-        self._programs.end()
-        if self.cluster.layout.is_testing:
-            self.cluster.control.call(FINISH_CREATIONS)  # or such a topic would appear in the next test
-        clean(self._client, self._baseline)  # first, because a topic may be the reason why the cluster is unhealthy
-        await_health(self.cluster, WAIT_SECONDS_MAX)
-        restore_leaders(self._client)
-        if self.cluster.layout.registries:
-            self._schemas().clean()
-        self._faults.forget()
-        self._client.bad_records.forget()
-
-    def _end_faults(self) -> None:
-        """Ends all faults and revives all nodes, so that nothing keeps a client from closing."""
-        self._faults.end()
-        with self._client.registry.lock:
-            if revive_nodes(self.cluster):
-                self._client.close()
-
-    def _schemas(self) -> SchemaCleaner:
-        from .schema_cleaning import SchemaCleaner  # imported here, because most tests need no HTTP client
-
-        self._schema_cleaner = self._schema_cleaner or SchemaCleaner(self._client)
-        return self._schema_cleaner
-
-    def _declare_topics(self) -> None:
-        """Makes `reset` empty the topics that exist now, instead of deleting them."""
-        admin = self._client.admin
-        self._baseline.empty_topics = wait_for(lambda: shapes(admin, user_topics(self._client)), "the list of topics")
-
-    def _keep(self) -> Callable[[], None]:
-        """Protects what the cluster has now from `reset`, until the returned function is called."""
-        kept = wait_for(lambda: snapshot(self._client, self._baseline), "a description of the cluster")
-        self._baseline.kept.append(kept)
-        end_programs = self._programs.keep()
-        end_schemas = self._schemas().keep()
-
-        def release() -> None:
-            self._baseline.kept.remove(kept)
-            end_schemas()
-            end_programs()
-
-        return release
+        self._fail_after(self.core.reset)
 
     # --- topics, groups and waits --------------------------------------------------------------------------------
 
@@ -337,14 +246,14 @@ class Kit(Assertions):
         """
         __tracebackhide__ = True
         try:
-            ensure_topic(self._client, name, partitions, replicas, settings)
+            ensure_topic(self.core.client, name, partitions, replicas, settings)
         except (KafkaError, ValueError) as error:  # the user's mistake: the frames below would only distract
             raise error.with_traceback(None) from None
-        return Topic(self._client, name)
+        return Topic(self.core.client, name)
 
     def group(self, name: str) -> Group:
         """Returns a consumer group, which need not exist yet."""
-        return Group(self._client, name)
+        return Group(self.core.client, name)
 
     def queue(
         self,
@@ -370,7 +279,7 @@ class Kit(Assertions):
             **{key: round(1000 * duration_s) for key, duration_s in seconds.items() if duration_s is not None},
         }
         try:
-            return ensure_queue(self._client, name, topics, {**given, **(settings or {})})
+            return ensure_queue(self.core.client, name, topics, {**given, **(settings or {})})
         except (KafkaError, ValueError) as error:
             raise error.with_traceback(None) from None
 
@@ -382,7 +291,7 @@ class Kit(Assertions):
         :raises WaitTimeoutError: this took too long; the message has the last result
         """
         __tracebackhide__ = True
-        return self._client.waits.wait_until(condition, timeout_s, what)
+        return self.core.waits.wait_until(condition, timeout_s, what)
 
     def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Calls `check` until none of its assertions fails, and returns its result. The check may be async.
@@ -391,7 +300,7 @@ class Kit(Assertions):
         :raises TypeError: the check returned a false value other than None, so it is a condition for `wait_until`
         """
         __tracebackhide__ = True
-        return self._client.waits.eventually(check, timeout_s, what)
+        return self.core.waits.eventually(check, timeout_s, what)
 
     # --- programs ------------------------------------------------------------------------------------------------
 
@@ -415,7 +324,7 @@ class Kit(Assertions):
         :raises ProgramError: there is no such command or folder
         """
         __tracebackhide__ = True
-        return self._programs.run(command, restart=restart, env=env, cwd=cwd)
+        return self.core.programs.run(command, restart=restart, env=env, cwd=cwd)
 
     def bad_record(self, topic: str | None, kind: BadRecordKind = "malformed") -> None:
         """Puts a bad record ahead of those that are next seeded into the topic (None: into any).
@@ -424,7 +333,7 @@ class Kit(Assertions):
         copies of the first record. The test fails if nothing is seeded there afterwards.
         """
         __tracebackhide__ = True
-        self._client.bad_records.waiting.append(BadRecord(topic, kind))
+        self.core.client.bad_records.waiting.append(BadRecord(topic, kind))
 
     # --- faults, and the requests seen ---------------------------------------------------------------------------
 
@@ -457,12 +366,12 @@ class Kit(Assertions):
         __tracebackhide__ = True
         check_filters(filters)
         selector = Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters)
-        return self._faults.expect_action(FaultTarget(selector, self.add_fault))
+        return self.core.faults.expect_action(FaultTarget(selector, self.add_fault))
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> Fault:
         """Adds a fault that is given as a value, instead of through `on`. `program` is that of `kill`."""
         __tracebackhide__ = True
-        return self._faults.add(rule, program)
+        return self.core.faults.add(rule, program)
 
     def slow_broker(self, broker: int, seconds: float) -> Fault:
         """Delays every request of clients to this broker, until the fault is removed. This causes no failover."""
@@ -480,7 +389,7 @@ class Kit(Assertions):
 
     def unfired_faults(self) -> list[Fault]:
         """Returns the faults that have hit no request and are not optional. They fail the test."""
-        return self._faults.unfired()
+        return self.core.faults.unfired()
 
     def requests(self, api: str | None = None, **filters: Unpack[RequestFilter]) -> list[SeenRequest]:
         """Returns the requests that clients have sent in this test, oldest first. The filters are those of `on`.
@@ -503,7 +412,7 @@ class Kit(Assertions):
         """Returns the mistakes of clients since the test began, each with its remedy. See
         docs/testing/client-warnings.md.
         """
-        return self._warnings.find()
+        return self.core.warnings.find()
 
 
 class AsyncKit(Twin[Kit]):
@@ -572,7 +481,7 @@ class AsyncKit(Twin[Kit]):
         __tracebackhide__ = True
         check_filters(filters)
         selector = Selector(api=api, nth=nth, times=times, rate=rate, seed=seed, **filters)
-        return self._kit._faults.expect_action(FaultTarget(selector, self.add_fault))
+        return self._kit.core.faults.expect_action(FaultTarget(selector, self.add_fault))
 
     def add_fault(self, rule: FaultRule, program: Program | None = None) -> AsyncFault:
         """Adds a fault, like `Kit.add_fault`."""
@@ -633,10 +542,10 @@ class AsyncKit(Twin[Kit]):
     async def wait_until(self, condition: Condition[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Waits until the condition is true, like `Kit.wait_until`. The condition runs in the calling task."""
         __tracebackhide__ = True
-        return await self._kit._client.waits.async_wait_until(condition, timeout_s, what)
+        return await self._kit.core.waits.async_wait_until(condition, timeout_s, what)
 
     @must_await
     async def eventually(self, check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what: str = "") -> T:
         """Waits until the check passes, like `Kit.eventually`. The check runs in the calling task."""
         __tracebackhide__ = True
-        return await self._kit._client.waits.async_eventually(check, timeout_s, what)
+        return await self._kit.core.waits.async_eventually(check, timeout_s, what)

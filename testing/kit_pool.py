@@ -71,14 +71,15 @@ class KitPool:
         created at import live that long, and would otherwise fill the terminal with errors.
         """
         while _OUTLIVING:  # of an earlier session in this process
-            _OUTLIVING.pop()._close_all_but(None)
+            _OUTLIVING.pop().close_all_but(None)
         # The threads of its relays keep it from the garbage collector while Python ends.
         outliving = self._running(self.options) if self._relays else None
         if outliving is not None:
             _OUTLIVING.append(self)
-        self._close_all_but(outliving)
+        self.close_all_but(outliving)
 
-    def _close_all_but(self, spared: Kit | None) -> None:
+    def close_all_but(self, spared: Kit | None) -> None:
+        """Removes the clusters except that of `spared`. The relays stay open if one is spared."""
         with self._lock, contextlib.ExitStack() as stack:
             self._is_closed = True
             for _, kit in self._kits:
@@ -96,7 +97,7 @@ class KitPool:
             try:
                 yield kit
             finally:
-                kit._close()
+                kit.core.close()
             return
         kit = self._clean(options)
         try:
@@ -117,12 +118,12 @@ class KitPool:
     def adopt_topics(self) -> None:
         """Makes the topics that a program has created at import exist, empty, in every test. Keeps its schemas too."""
         if (kit := self._running(self.options)) is not None:
-            kit._declare_topics()
-            kit._schemas().keep()
+            kit.core.declare_topics()
+            kit.core.schemas().keep()
 
     def keep(self) -> Callable[[], None]:
         """Keeps what the default cluster has now across tests, until the returned function is called."""
-        release = self._shared(self.options)._keep()
+        release = self._shared(self.options).core.keep()
 
         def end() -> None:
             release()
@@ -165,16 +166,16 @@ class KitPool:
             bucket=options.bucket,
             spare=options.isolated,
         )
-        kit._variables = self.variables
-        kit._addresses = self._addresses if options == self.options else None
+        kit.core.variables = self.variables
+        kit.core.addresses = self._addresses if options == self.options else None
         with contextlib.ExitStack() as on_error:
-            on_error.callback(kit._close)
+            on_error.callback(kit.core.close)
             kit.cluster.start()
             for topic in self._topics:
                 replicas = topic.replicas and min(topic.replicas, options.brokers)
                 kit.topic(topic.name, topic.partitions, replicas=replicas, settings=topic.settings)
             if self._topics:
-                kit._declare_topics()
+                kit.core.declare_topics()
             on_error.pop_all()
         return kit
 
@@ -183,7 +184,7 @@ class KitPool:
         from ..proto.errors import KafkaError
 
         try:
-            kit._reset()
+            kit.core.reset()
         except (DeployError, KafkaError, OSError) as error:
             self._remove(kit)
             warnings.warn(f"the cluster could not be healed, so the next test gets a new one: {error}", stacklevel=1)
@@ -191,7 +192,7 @@ class KitPool:
     def _remove(self, kit: Kit) -> None:
         with self._lock:
             self._kits = [entry for entry in self._kits if entry[1] is not kit]
-        kit._close()
+        kit.core.close()
 
     def _for_relay(self) -> Kit | None:
         """Returns the kit of the default cluster, unless it cannot be started."""
@@ -207,7 +208,7 @@ class KitPool:
 
     def _registry_ports(self) -> list[int]:
         kit = self._for_relay()
-        return [] if kit is None else kit._client.registry.ports()
+        return [] if kit is None else kit.core.client.registry.ports()
 
     def _ports(self, *, of_kafka: bool) -> list[int]:
         """Returns the ports of the default cluster's running brokers, starting with a different one each time."""

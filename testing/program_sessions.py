@@ -33,7 +33,7 @@ class ProgramSessions:
         self._owners = ClientOwners(pids_by_port)
         self._lock = threading.RLock()
         self._closed = threading.Event()
-        cluster._before_disruption += (self._look,)
+        cluster.before_disruption += (self._look,)
         self._thread = threading.Thread(target=self._run, name="klamm-program-sessions", daemon=True)
         self._thread.start()
 
@@ -48,7 +48,7 @@ class ProgramSessions:
     def close(self) -> None:
         """Stops watching."""
         cluster = self._cluster
-        cluster._before_disruption = tuple(call for call in cluster._before_disruption if call != self._look)
+        cluster.before_disruption = tuple(call for call in cluster.before_disruption if call != self._look)
         self._closed.set()
         self._thread.join()
 

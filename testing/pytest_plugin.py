@@ -123,7 +123,7 @@ def pytest_sessionstart(session: pytest.Session) -> None:
             with _clear_errors():
                 kit = pool.default()
                 if option.klamm_registry_port:
-                    kit._client.registry.start()
+                    kit.core.client.registry.start()
         except pytest.fail.Exception as error:
             raise pytest.UsageError(error.msg) from None
 
@@ -236,7 +236,7 @@ def _klamm_kit(request: pytest.FixtureRequest) -> Iterator[Kit]:
         stack.enter_context(_environment(kit.environment()))
         close_all()  # a test without the kit may have connected to another cluster
         stack.callback(close_all)
-        with _watching(kit._watch):
+        with _watching(kit.core.watch):
             yield kit
 
 
@@ -301,7 +301,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 def _end_faults(kit: Kit) -> None:
     with contextlib.suppress(DeployError):  # the pool will run into the same error, and replace the cluster
-        kit._end_faults()
+        kit.core.end_faults()
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -316,9 +316,9 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if report.when == "call":
         warned = warning_report.check(item, kit, report)
         if not report.passed:
-            kit._watch.take_problems(with_crashes=False)  # they may only follow from the failure
+            kit.core.watch.take_problems(with_crashes=False)  # they may only follow from the failure
             report.sections += [("Warnings about clients", text) for text in [warning_report.text_of(report)] if text]
-        elif reasons := [*kit._take_problems(), *warned]:
+        elif reasons := [*kit.core.take_problems(), *warned]:
             report.outcome = "failed"
             report.longrepr = "\n".join(reasons)
             vars(report).pop("wasxfail", None)  # with it, pytest would show a failure and exit with 0
@@ -342,12 +342,12 @@ def _sections(item: pytest.Item, kit: Kit) -> Iterator[tuple[str, str]]:
     from ..deploy.machine.node_warnings import warnings_since
 
     yield "Warnings of Klamm's nodes", "\n".join(warnings_since(kit.cluster.layout.members, item.stash[_LOG_SIZES]))
-    yield from kit._programs.outputs()
+    yield from kit.core.programs.outputs()
     yield "Requests that Klamm has seen", _timeline(kit)
 
 
 def _timeline(kit: Kit) -> str:
     try:
-        return kit.timeline() or (_NO_REQUESTS if kit._programs.all else "")
+        return kit.timeline() or (_NO_REQUESTS if kit.core.programs.all else "")
     except DeployError as error:  # the test's own failure matters more
         return f"They cannot be shown: {error}"

@@ -28,10 +28,10 @@ class Watch:
     """Collects the unnoticed failures of one kit, between `start` and `stop`."""
 
     def __init__(self) -> None:
-        self._calls: dict[object, Callable[[], str | None]] = {}
+        self.calls: dict[object, Callable[[], str | None]] = {}
         self._errors: list[tuple[str, bool]] = []  # each with whether it is a failed check
         self._older_threads: list[threading.Thread] = []
-        self._has_failed_call = False
+        self.has_failed_call = False
         self._excepthook = threading.excepthook
 
     def start(self) -> None:
@@ -50,13 +50,13 @@ class Watch:
 
     def take_problems(self, *, with_crashes: bool) -> list[str]:
         """Returns the findings, and forgets them. Without `with_crashes`, threads count only for failed assertions."""
-        if self._has_failed_call:
+        if self.has_failed_call:
             gc.collect()  # asyncio reports the error of a task only when the task is freed
-        calls = list(self._calls.values())
+        calls = list(self.calls.values())
         errors = self._errors
-        self._calls = {}
+        self.calls = {}
         self._errors = []
-        self._has_failed_call = False
+        self.has_failed_call = False
         unfinished = filter(None, (problem() for problem in calls))
         return [*unfinished, *(text for text, is_check in errors if is_check or with_crashes)]
 
@@ -79,7 +79,7 @@ class Watch:
 
 def expect_await(name: str) -> Callable[[], object]:
     """Fails the test unless the returned function is called. The message names the line that called the caller."""
-    calls = _ACTIVE[-1]._calls if _ACTIVE else {}
+    calls = _ACTIVE[-1].calls if _ACTIVE else {}
     key = object()
     message = _never_awaited(name, _place())
     calls[key] = lambda: message
@@ -104,10 +104,10 @@ def must_await(
             try:
                 result = await function(*args, **kwargs)
             except Exception:
-                watch._has_failed_call = True
-                watch._calls.pop(coroutine, None)
+                watch.has_failed_call = True
+                watch.calls.pop(coroutine, None)
                 raise
-            watch._calls.pop(coroutine, None)
+            watch.calls.pop(coroutine, None)
             return result
 
         def problem() -> str | None:
@@ -117,7 +117,7 @@ def must_await(
             return None if "wait" in name else f"A call did not finish: {name}() at {place}\n  await its task"
 
         coroutine = run()
-        watch._calls[coroutine] = problem
+        watch.calls[coroutine] = problem
         return coroutine
 
     if sys.version_info >= (3, 12):
@@ -136,7 +136,8 @@ def _never_awaited(name: str, place: str) -> str:
 
 
 def _place() -> str:
-    frame = sys._getframe(2)
-    while frame.f_back is not None and frame.f_globals.get("__package__") == __package__:
-        frame = frame.f_back
-    return f"{frame.f_code.co_filename}:{frame.f_lineno}"
+    """Returns the file and line from which the kit was called."""
+    for frame, line in traceback.walk_stack(inspect.currentframe()):
+        if frame.f_globals.get("__package__") != __package__:
+            return f"{frame.f_code.co_filename}:{line}"
+    return "an unknown place"

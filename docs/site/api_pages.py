@@ -236,7 +236,7 @@ SECTIONS: Final = {
         ),
     ],
     "kit": [
-        ApiPage("test-kit/kit", "Kit", "The object behind the fixture `klamm`.", "Kit"),
+        ApiPage("test-kit/kit", "Kit", "The object behind the fixture `klamm`.", "Kit -core"),
         ApiPage("test-kit/topic", "Topic", "Seeds and reads a topic.", "Topic -__init__"),
         ApiPage("test-kit/record", "Record", "A record that a test has written or read.", "Record -__init__"),
         ApiPage("test-kit/group", "Group", "Waits for a consumer group, or disturbs it.", "Group -__init__"),
@@ -291,7 +291,7 @@ SECTIONS: Final = {
             "test-kit/local-cluster",
             "LocalCluster",
             "A cluster of local processes, or in a container.",
-            "LocalCluster -control -layout -observer, container.KlammContainer",
+            "LocalCluster -before_disruption -control -layout -observer, container.KlammContainer",
         ),
         ApiPage(
             "test-kit/errors",

@@ -29,6 +29,7 @@ class CommandRunner:
         `programs` are lines for a shell. They run beside the command, and are restarted after a crash.
         """
         self._kit = kit
+        self._core = kit.core
         self._command = command
         self._programs = programs
         self._timeout_s = timeout_s
@@ -44,7 +45,7 @@ class CommandRunner:
             try:
                 run = self._run(KitRun(trial, patience_s, has_threads=False), folder)
             finally:
-                self._kit._reset()
+                self._core.reset()
         return replace(run, seconds=monotonic() - began)
 
     def _run(self, kit_run: KitRun, folder: str) -> Run:
@@ -53,10 +54,10 @@ class CommandRunner:
         # This is not one of the kit's programs: no fault may kill it, and its failure is not a crash.
         test = Program(
             self._command,
-            env={**kit._programs.environment(), **variables},
+            env={**self._core.programs.environment(), **variables},
             cwd=None,
             restart=False,
-            waits=kit._client.waits,
+            waits=self._core.waits,
             end_sessions=lambda _: None,
             fault_hits=lambda: 0,
         )
@@ -94,6 +95,6 @@ class CommandRunner:
         return [
             ("Requests that Klamm has seen", self._kit.timeline()),
             *([("Warnings about clients", warnings)] if warnings else []),
-            *self._kit._programs.outputs(),
+            *self._core.programs.outputs(),
             (f"Output of `{test.name}`", test.last_output()),
         ]

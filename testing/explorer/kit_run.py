@@ -15,6 +15,7 @@ from ..bad_record import BadRecord
 from ..delivery_checks import DeliveryError
 from ..interruption import Interruption, await_idle
 from ..kit import Kit
+from ..kit_core import KitCore
 from ..program import ProgramError
 from .trial import Cause, Failure, Run, Trial, family_of
 
@@ -31,7 +32,7 @@ class KitRun:
         self._has_threads = has_threads
         self._trial = trial
         self._patience_s = patience_s
-        self._kit: Kit | None = None
+        self._core: KitCore | None = None
         self._faults: dict[Cause, Fault] = {}
         self._thread_errors: list[tuple[float, str]] = []
         self._excepthook = threading.excepthook
@@ -41,18 +42,18 @@ class KitRun:
 
     def begin(self, kit: Kit) -> None:
         """Adds the faults."""
-        self._kit = kit
+        core = self._core = kit.core
         if self._has_threads:
             self._excepthook = threading.excepthook
             threading.excepthook = self._note_thread_error
-        kit._client.waits.timeout_s_max = self._patience_s or math.inf
-        kit._client.waits.checks.append(self._check_threads)
-        kit._faults.are_all_optional = bool(self._trial)
-        kit._excuses = partial(self._excuses, kit)
-        self._undo.callback(setattr, kit, "_excuses", None)
+        core.waits.timeout_s_max = self._patience_s or math.inf
+        core.waits.checks.append(self._check_threads)
+        core.faults.are_all_optional = bool(self._trial)
+        core.excuses = partial(self._excuses, core)
+        self._undo.callback(setattr, core, "excuses", None)
         if self._has("bad_record"):
-            kit._client.bad_records.await_results = partial(_await_results, kit)
-            self._undo.callback(setattr, kit._client.bad_records, "await_results", None)
+            core.client.bad_records.await_results = partial(_await_results, core)
+            self._undo.callback(setattr, core.client.bad_records, "await_results", None)
         for cause in self._trial:
             if isinstance(cause, BadRecord):
                 kit.bad_record(cause.topic, cause.kind)
@@ -61,17 +62,17 @@ class KitRun:
 
     def finish(self, *, has_failed: bool = False) -> Run:
         """Removes the faults, and returns what was seen. Further calls return the same."""
-        kit, self._kit = self._kit, None
-        if kit is None:
+        core, self._core = self._core, None
+        if core is None:
             return self._run
         if threading.excepthook == self._note_thread_error:
             threading.excepthook = self._excepthook
-        kit._client.waits.timeout_s_max = math.inf
-        kit._client.waits.checks.remove(self._check_threads)
+        core.waits.timeout_s_max = math.inf
+        core.waits.checks.remove(self._check_threads)
         for fault in self._faults.values():
             fault.remove()
-        bad_records = kit._client.bad_records
-        crashed = [program for program in kit._programs.all if program.crashes]
+        bad_records = core.client.bad_records
+        crashed = [program for program in core.programs.all if program.crashes]
         is_down = bool(self._thread_errors) or not all(program.restarts_after_crash for program in crashed)
         # A fault that could not be carried out was not tried, but may still have caused a failure.
         undone = [cause for cause, fault in self._faults.items() if isinstance(fault, Interruption) and fault.problem]
@@ -82,13 +83,13 @@ class KitRun:
                 if (cause not in bad_records.waiting if isinstance(cause, BadRecord) else self._faults[cause].hits)
                 if has_failed or cause not in undone
             ),
-            requests=tuple(kit._client.requests()),
-            brokers=len(kit.cluster.layout.brokers),
+            requests=tuple(core.client.requests()),
+            brokers=len(core.cluster.layout.brokers),
             seeded=tuple(bad_records.seeded),
-            programs=_state_of_programs(kit),
-            program_names=tuple(program.name for program in kit._programs.all),
+            programs=_state_of_programs(core),
+            program_names=tuple(program.name for program in core.programs.all),
             program_ports=frozenset(
-                port for program in kit._programs.all if not self._trial for port in program.ports()
+                port for program in core.programs.all if not self._trial for port in program.ports()
             ),
             crash="down" if is_down else "restarted" if crashed else None,
         )
@@ -102,9 +103,9 @@ class KitRun:
     def _has(self, family: str) -> bool:
         return family in map(family_of, self._trial)
 
-    def _excuses(self, kit: Kit, error: DeliveryError) -> bool:
+    def _excuses(self, core: KitCore, error: DeliveryError) -> bool:
         """Passes over extra results that the fault may explain, so that a later check can still show a loss."""
-        has_restarted = any(program.crashes and program.restarts_after_crash for program in kit._programs.all)
+        has_restarted = any(program.crashes and program.restarts_after_crash for program in core.programs.all)
         is_kept = error.kinds == {"unexpected"} and self._has("bad_record")
         if is_surplus := is_kept or (error.kinds == {"doubled"} and self._has("refusal") and has_restarted):
             self._surplus = [Failure("surplus", str(error))]
@@ -124,17 +125,17 @@ class KitRun:
             raise ProgramError(f"a thread has ended with {self._thread_errors[0][1]}")
 
 
-def _await_results(kit: Kit) -> None:
+def _await_results(core: KitCore) -> None:
     """Waits until the program is idle.
 
     A test that counts results stops waiting too early if one of them comes from the bad record.
     """
     with contextlib.suppress(DeployError):
-        await_idle(kit._client, monotonic() + _IDLE_SECONDS_MAX)
+        await_idle(core.client, monotonic() + _IDLE_SECONDS_MAX)
 
 
-def _state_of_programs(kit: Kit) -> Literal["none", "finished", "running"]:
-    programs = [program for program in kit._programs.all if program.restarts_after_crash]
+def _state_of_programs(core: KitCore) -> Literal["none", "finished", "running"]:
+    programs = [program for program in core.programs.all if program.restarts_after_crash]
     if not programs:
         return "none"
     return "finished" if all(program.has_finished for program in programs) else "running"

@@ -250,7 +250,7 @@ def test_a_restore_knows_which_jobs_are_done(klamm: Kit, tmp_path: Path) -> None
     servers = klamm.grpc_bootstrap_servers
     with Admin() as admin:
         admin.ensure_queue("mailers", topics=["mails"], delays=False, backoff_ms=300_000)
-    queue = Queue(klamm._client, "mailers")  # without a ladder, so that the failed job stays where it is
+    queue = Queue(klamm.core.client, "mailers")  # without a ladder, so that the failed job stays where it is
     klamm.topic("mails").seed(["aborted"], aborted=True)  # it and its marker leave a gap
     klamm.topic("mails").seed(["failed", "done", "bad"])
     with worker() as consumer:
@@ -295,8 +295,8 @@ def test_a_declared_queue_begins_each_test_without_scheduled_jobs(klamm: Kit, mo
     klamm.queue("mails").send("due")
     klamm.queue("mails").send("old", delay=60)
     with monkeypatch.context() as patch, Producer() as producer:
-        patch.setattr(klamm._baseline, "empty_topics", {})
-        klamm._declare_topics()
+        patch.setattr(klamm.core.baseline, "empty_topics", {})
+        klamm.core.declare_topics()
         klamm.reset()
         producer.send("mails", b"new", delay=60).get()
         klamm.time.advance(minutes=1)

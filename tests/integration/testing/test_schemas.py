@@ -128,7 +128,7 @@ def test_a_reset_heals_and_cleans_the_registry_and_keeps_ids(klamm: Kit) -> None
     registry = client_of(klamm)
     register(registry, "kept-value", "long")
     registry.request("PUT", "/config/kept-value", {"compatibility": "FULL"})
-    release = klamm._keep()
+    release = klamm.core.keep()
     first = register(registry, "orders-value")
     outer = {"type": "record", "name": "Outer", "fields": [{"name": "order", "type": "Order"}]}
     last = register(registry, "outer", outer, references=[{"name": "Order", "subject": "orders-value", "version": 1}])
@@ -162,7 +162,7 @@ def test_ids_of_schemas_with_references_stay_readable_after_a_reset(klamm: Kit) 
     registry = client_of(klamm)
     register(registry, "Order")
     cart = register_chain("Cart", "order", "Order")
-    release = klamm._keep()
+    release = klamm.core.keep()
     visit = register_chain("Visit", "cart", "Cart")
     paths = [f"/schemas/ids/{each}/schema" for each in (cart, visit)]
     before = [registry.get(path, format="resolved") for path in paths]
@@ -193,7 +193,7 @@ def test_a_kept_version_that_a_test_has_replaced_protects_no_later_one(klamm: Ki
     registry = client_of(klamm)
     register(registry, "replaced", "int")
     registry.request("DELETE", "/subjects/replaced")
-    release = klamm._keep()
+    release = klamm.core.keep()
     left = []
     for schema in ("int", "string"):
         register(registry, "replaced", schema)
