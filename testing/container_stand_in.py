@@ -2,6 +2,9 @@
 
 The classes of testcontainers stay as they are. Only the two objects of Docker behind such a container are replaced, so
 subclasses, wait strategies and a plain `DockerContainer` with a Kafka image work too. Other images still need Docker.
+
+This is the only module that uses private names of testcontainers. tests/unit/testing/test_library_names.py lists them,
+and fails if one is gone.
 """
 
 from __future__ import annotations

@@ -46,6 +46,7 @@ pytest_plugins = ("klamm.testing.explorer.pytest_mark",)
 KIT = pytest.StashKey["Kit"]()
 """The key of the kit in the stash of a test that uses `klamm`."""
 _POOL = pytest.StashKey[KitPool]()
+_EARLY_OPTIONS = pytest.StashKey[dict[str, Any]]()
 _LOG_SIZES = pytest.StashKey[dict[Path, int]]()
 _PORTS_VARIABLE = "KLAMM_FIXED_PORTS"  # tells the workers of xdist that their parent serves these ports
 _NO_REQUESTS = (
@@ -98,8 +99,9 @@ def _port(text: str) -> int:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+def pytest_load_initial_conftests(early_config: pytest.Config, parser: pytest.Parser, args: list[str]) -> None:
     """Sets the variables of `klamm_env` before conftest.py is imported, and before pytest-django loads settings."""
+    early_config.stash[_EARLY_OPTIONS] = vars(parser.parse_known_args(args))
     _pool(early_config)
 
 
@@ -163,7 +165,7 @@ def _pool(config: pytest.Config) -> KitPool:
 def _option(config: pytest.Config, name: str) -> Any:
     # `getoption` does not work before conftest.py is imported, and a worker of xdist gets its options only later.
     value = getattr(config.option, name, None)
-    return getattr(config.known_args_namespace, name, None) if value is None or value is False else value
+    return config.stash.get(_EARLY_OPTIONS, {}).get(name) if value is None or value is False else value
 
 
 def _size(config: pytest.Config) -> tuple[int, int]:

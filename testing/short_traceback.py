@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import itertools
+import traceback
 from pathlib import Path
+from types import FrameType
 from typing import Final
 
 import pytest
@@ -18,17 +20,17 @@ def shorten(error: pytest.ExceptionInfo[BaseException]) -> None:
     from ..deploy.machine.errors import DeployError
     from ..proto.errors import KafkaError
 
-    frames = error.traceback
-    own = list(
-        itertools.takewhile(lambda entry: _is_klamm(entry.frame.f_globals.get("__name__", "")), reversed(frames))
-    )
-    if not 0 < len(own) < len(frames) or not any(map(Path(own[-1].path).is_relative_to, _KIT_FOLDERS)):
+    frames = [frame for frame, _ in traceback.walk_tb(error.tb)]
+    own = list(itertools.takewhile(_is_klamm, reversed(frames)))
+    if not 0 < len(own) < len(frames):
         return
-    is_raised = own[0].frame.code.fullsource is not None and str(own[0].statement).lstrip().startswith("raise ")
-    if is_raised and error.errisinstance((ValueError, TypeError, KeyError, DeployError, KafkaError)):
-        for entry in own:
-            entry.frame.f_locals["__tracebackhide__"] = True
+    is_call_of_kit = any(map(Path(own[-1].f_code.co_filename).is_relative_to, _KIT_FOLDERS))
+    is_raised = (traceback.extract_tb(error.tb)[-1].line or "").startswith("raise ")
+    if is_call_of_kit and is_raised and error.errisinstance((ValueError, TypeError, KeyError, DeployError, KafkaError)):
+        for frame in own:
+            frame.f_locals["__tracebackhide__"] = True
 
 
-def _is_klamm(module: str) -> bool:
+def _is_klamm(frame: FrameType) -> bool:
+    module: str = frame.f_globals.get("__name__", "")
     return module.partition(".")[0] == "klamm"

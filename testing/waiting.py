@@ -161,6 +161,6 @@ def awaitable(
     @wraps(method)
     async def call(twin: Twin[Blocking], /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> T:
         __tracebackhide__ = True
-        return await in_thread(lambda: method(twin._blocking(), *args, **kwargs))
+        return await in_thread(lambda: method(twin._blocking(), *args, **kwargs))  # noqa: SLF001
 
     return must_await(call)

@@ -126,7 +126,7 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Fails a test whose mark is wrong."""
+    """Fails a test whose mark is wrong, or which this version of pytest cannot explore."""
     try:
         _options_of(item)
     except ValueError as error:
@@ -175,12 +175,14 @@ def _options_of(item: pytest.Item) -> Options | None:
     mark = item.get_closest_marker(MARK)
     if mark is None:
         return None
+    from . import pytest_names
     from .options import read_options
 
     if mark.args:
         raise ValueError("its arguments need names, as in seconds=30")
     if "_klamm_kit" not in getattr(item, "fixturenames", ()):
         raise ValueError("the test must use the fixture klamm")
+    pytest_names.check(item)
     given = dict(mark.kwargs)
     if (seconds := item.config.getoption("--klamm-explore-seconds")) is not None:
         given |= {"seconds": seconds, "runs": None}

@@ -1,7 +1,4 @@
-"""Runs one test of pytest many times, each time with new function-scoped fixtures, and reports one of the runs.
-
-pytest has no public way to do that. This follows pytest-rerunfailures, which calls `runtestprotocol` in the same way.
-"""
+"""Runs one test of pytest many times, each time with new function-scoped fixtures, and reports one of the runs."""
 
 from __future__ import annotations
 
@@ -12,7 +9,6 @@ from dataclasses import asdict, replace
 from typing import Any, Self
 
 import pytest
-from _pytest.runner import runtestprotocol
 
 from ...deploy.machine.polling import monotonic
 from ..program import ProgramError
@@ -20,6 +16,7 @@ from .board import Board
 from .kit_run import KitRun
 from .options import Options
 from .progress import Progress
+from .pytest_names import add_to_traceback, end_fixtures, run_once
 from .report import findings_lines, headline, run_line, summary_lines
 from .search import Exploration, explore, help_explore
 from .trial import Failure, FailureKind, Run, Trial
@@ -40,7 +37,7 @@ def explore_item(
     reports: list[pytest.TestReport] = first or exploration.baseline.details
     lines = _describe(reports, exploration, is_verbose=item.config.getoption("verbose") > 1)
     # The runs have kept the fixtures of wider scopes. Those that the next test does not need end now.
-    rest = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), "teardown")
+    rest = end_fixtures(item.session, nextitem)
     if rest.excinfo is not None:
         reports[-1] = pytest.TestReport.from_item_and_call(item, rest)
     return reports, lines
@@ -50,7 +47,7 @@ def help_with_item(item: pytest.Item, options: Options, timeout: Any, board: Boa
     """Runs trials for the worker that has this test. It is that worker which reports them."""
     with _ItemRunner(item, timeout) as runner:
         help_explore(runner, options, board, name)
-    pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(None), "teardown")
+    end_fixtures(item.session, None)
 
 
 def key_of(item: pytest.Item) -> str:
@@ -77,22 +74,19 @@ class _ItemRunner:
         self._item.config.pluginmanager.unregister(self)
 
     def __call__(self, trial: Trial, patience_s: float | None) -> Run:
-        item: Any = self._item
+        item = self._item
         self._kit_run = KitRun(trial, patience_s)
         self._failures = []
         if is_timed := self._timeout is not None and not self._timeout.func_only:
             item.ihook.pytest_timeout_cancel_timer(item=item)
             item.ihook.pytest_timeout_set_timer(item=item, settings=self._timeout)
-        item._report_sections.clear()
         began = monotonic()  # not the durations of the reports, which freezegun can falsify
         try:
-            reports = runtestprotocol(item, log=False, nextitem=item.parent)
+            reports = run_once(item)
         finally:
             run = self._kit_run.finish()
             if is_timed:  # waiting for other workers is not the test's time
                 item.ihook.pytest_timeout_cancel_timer(item=item)
-        if item.__dict__.pop("_instance", None) is not None:
-            item._obj = None  # a test in a class gets a new instance, too
         failures = [*self._failures, *self._kit_run.end_checks()]
         run = replace(run, failure=next(iter(failures), None), later_failures=tuple(failures[1:]))
         return replace(run, seconds=monotonic() - began, details=reports)
@@ -153,11 +147,6 @@ def _add_findings(report: pytest.TestReport, exploration: Exploration) -> None:
         assert finding.run.failure is not None
         report.outcome = "failed"
         report.longrepr = finding.run.failure.message
-    longrepr: Any = report.longrepr
-    if not hasattr(longrepr, "addsection"):
-        report.sections.append(("Found by Klamm's explorer", text))
-        return
-    longrepr.addsection("Found by Klamm's explorer", text)
-    if finding.cause and longrepr.reprcrash is not None:
-        cause = "; ".join(cause.as_code() for cause in finding.cause)
-        longrepr.reprcrash.message = f"{headline(finding.run).rstrip('.')}. Smallest cause: {cause}"
+    cause = "; ".join(fault.as_code() for fault in finding.cause)
+    summary = f"{headline(finding.run).rstrip('.')}. Smallest cause: {cause}" if cause else None
+    add_to_traceback(report, "Found by Klamm's explorer", text, summary)
