@@ -22,7 +22,6 @@ from typer.core import TyperCommand, TyperGroup
 from ..deploy.machine.errors import DeployError
 from .examples import add_examples
 from .terminal.output import PROFILE
-from .terminal.plain_text import convert_on_demand
 from .terminal.suggestions import naming_cluster, with_cluster
 
 CommandLineError: Final[Any] = typer.BadParameter.__mro__[2]
@@ -120,7 +119,6 @@ class Commands(TyperGroup):
                 if word.startswith("--") and word[2:] in self.commands:
                     args = [word[2:], *args[:position], *args[position + 1 :]]
                     break
-        convert_on_demand(self, ctx)
         return super().parse_args(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
@@ -136,7 +134,6 @@ class Commands(TyperGroup):
         name = self._full_name(args)
         command = self.load(name)
         if command is not None:
-            convert_on_demand(command, ctx)
             rest = _take_profile(ctx, command, list(_respelled(ctx, command, args[1:])))
             if _takes_cluster(command) and (options := _cluster_options(ctx, rest)):
                 root = ctx.find_root()

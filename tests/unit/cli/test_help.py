@@ -10,7 +10,6 @@ from harness.free_ports import free_range
 from harness.klamm_command import run_klamm
 from klamm.cli.app import COMMANDS
 from klamm.cli.commands import Commands, LazyCommand
-from klamm.cli.terminal.plain_text import IS_SUPPORTED
 
 pytestmark = pytest.mark.slow
 
@@ -58,15 +57,14 @@ def test_loading_all_groups_imports_no_grpc() -> None:
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "[]\n"
 
 
-@pytest.mark.skipif(not IS_SUPPORTED, reason="the shortcut is for another version of typer")
-def test_a_command_with_plain_text_imports_little_more_than_grpc() -> None:
+def test_a_client_command_imports_little_more_than_grpc() -> None:
     program = (
         "import sys\n"
         "from klamm.cli.app import main\n"
         "from klamm.cli.terminal.output import print_table\n"
         "print_table(['topic'], [['orders']])\n"
         "try:\n    main()\nexcept SystemExit as end:\n    assert end.code == 1\n"
-        "print(sorted({'crc32c', 'grpc', 'pydantic', 'rich'} & set(sys.modules)))\n"
+        "print(sorted({'crc32c', 'grpc', 'rich'} & set(sys.modules)))\n"
     )
     arguments = ["topics", "list", "--bootstrap-servers", f"127.0.0.1:{free_range(1)}"]
     done = subprocess.run([sys.executable, "-c", program, *arguments], capture_output=True, text=True, check=True)
