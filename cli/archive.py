@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import shlex
+from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from ..client.operations.wording import count_of
+from ..deploy.machine.errors import check_operating_system
+from ..deploy.machine.security_files import first_users
 from .completion import complete_topic
-from .folder import FOLDER, Folder
+from .folder import FOLDER, Folder, option_for
 from .terminal.output import PROFILE, BootstrapServers, Servers, client_errors, fail, reachable_servers, say, servers_of
 
 Directory = Annotated[Path, typer.Argument(file_okay=False, help="The directory of the backup.")]
@@ -134,6 +138,9 @@ def restore(
         list[str] | None, _for_bucket("A setting of the bucket or the local cluster. Can be repeated.", "NAME=VALUE")
     ] = None,
     folder: Folder = FOLDER,
+    # Only `LocalCluster.restore_from_bucket` passes these two.
+    testing: Annotated[bool, typer.Option("--testing", hidden=True)] = False,
+    old_is_down: Annotated[bool, typer.Option("--old-is-down", hidden=True)] = False,
 ) -> None:
     """Bring back a backup, or a cluster from its bucket.
 
@@ -144,26 +151,66 @@ def restore(
     A bucket fills stopped, empty nodes: those of --config, or else a local cluster for `klamm up`. See
     docs/operations/object-storage.md.
     """
-    values = {"at": at, "cluster": cluster, "join": join, "take-over-for": take_over_for}
-    options = [f"--{name}={value}" for name, value in values.items() if value is not None]
-    options += [*(f"--config={path}" for path in config or ()), *(f"--broker={text}" for text in broker or ())]
-    options += [f"--leave-out={topic}" for topic in leave_out or ()] + ["--list"] * lists + ["--take-over"] * take_over
     if "://" not in source:
-        if options or brokers or secure or setting:
+        bucket_options = (at, cluster, lists, leave_out, take_over, take_over_for, join, old_is_down)
+        node_options = (config, broker, brokers, secure, setting, testing)
+        if any(bucket_options) or any(node_options):
             fail("these options are for a bucket, such as s3://name or file:///path, and not for a backup", code=2)
         servers = servers_of(context, bootstrap_servers)  # only here: a bucket needs no running cluster
         _restore_backup(Path(source), topics, keep_records, with_rights, without_schemas, servers)
         return
     if topics or keep_records or with_rights or without_schemas or bootstrap_servers or context.meta.get(PROFILE):
         fail("a bucket restores the whole cluster; these options are for the directory of a backup", code=2)
-    from .bucket_restore import restore_local, run_restore
+    check_operating_system()
+    from ..deploy.node.restore import RestoreOptions, run_restore  # here, because it imports the servers
+    from .bucket_restore import local_cluster_to_restore
 
+    options = RestoreOptions(
+        url=source,
+        config_files=config or (),
+        bucket_settings=setting or (),
+        old_cluster_id=cluster,
+        at_ms=None if at is None else _parse_at(at),
+        left_out_topics=leave_out or (),
+        other_brokers=dict(map(_parse_broker, broker or ())),
+        join=join,
+        list_only=lists,
+        take_over=take_over,
+        take_over_for=take_over_for,
+        old_is_down=old_is_down,
+        is_testing=testing,
+    )
     if config or lists or take_over_for:
-        run_restore(source, [*options, *(f"--setting={pair}" for pair in setting or ())])
-    elif broker or join:
+        raise typer.Exit(run_restore(options))
+    if broker or join:
         fail("name the files of the nodes on this machine with --config", code=2)
-    else:
-        restore_local(source, options, folder, brokers=brokers, secure=secure, settings=setting)
+    with local_cluster_to_restore(source, folder, brokers=brokers, secure=secure, settings=setting) as layout:
+        options = replace(
+            options,
+            config_files=[node.config_path for node in layout.nodes],
+            bucket_settings=(),  # they are in those files now
+            users=first_users(folder) if layout.is_secure else (),
+            is_testing=layout.is_testing,
+        )
+        if exit_code := run_restore(options):
+            raise typer.Exit(exit_code)
+    say(f"Start it with: klamm up{option_for(folder)}")
+
+
+def _parse_at(text: str) -> int:
+    """Returns the time of --at in milliseconds since 1970."""
+    try:
+        return int(datetime.fromisoformat(text).timestamp() * 1000)
+    except ValueError:
+        raise typer.BadParameter(f"{text!r} must be a time such as 2030-01-31T14:00Z", param_hint="--at") from None
+
+
+def _parse_broker(text: str) -> tuple[int, str]:
+    """Returns the id and the rack in a value of --broker."""
+    broker_id, _, rack = text.partition(":")
+    if not broker_id.isdecimal() or int(broker_id) >= 2**31:
+        raise typer.BadParameter(f"{text!r} must be the id of a broker, such as 2 or 2:rack-b", param_hint="--broker")
+    return int(broker_id), rack
 
 
 def _restore_backup(

@@ -1,38 +1,30 @@
-"""`klamm restore` with the URL of a bucket. Another process does the work (deploy/node/restore.py)."""
+"""Prepares the local cluster that `klamm restore URL` fills if no --config is given."""
 
 from __future__ import annotations
 
-import subprocess
-from contextlib import ExitStack, closing
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-import typer
-
-from ..deploy.machine.errors import DeployError, check_operating_system
-from ..deploy.machine.layout import check_new_folder
+from ..deploy.machine.errors import DeployError
+from ..deploy.machine.layout import ClusterLayout, check_new_folder
 from ..deploy.machine.ports import PortReservation
 from ..deploy.machine.removal import check_no_nodes, remove
-from ..deploy.machine.restoring import prepare_restore, restore_command
-from ..deploy.machine.security_files import first_user_options
+from ..deploy.machine.restoring import prepare_restore
 from ..deploy.machine.standing_cluster import ClusterPlan, StandingCluster, exists, lock
-from .folder import option_for
-from .terminal.output import fail, say
+from .terminal.output import fail
 from .up import UpOptions, check_ports, existing_cluster, read_bucket, read_settings
 
 
-def run_restore(url: str, options: list[str]) -> None:
-    """Exits with its code if it fails."""
-    check_operating_system()
-    if code := subprocess.run(restore_command(url, options), check=False).returncode:
-        raise typer.Exit(2 if code == 2 else 1)
+@contextmanager
+def local_cluster_to_restore(
+    url: str, folder: Path, *, brokers: int | None, secure: bool, settings: list[str] | None
+) -> Iterator[ClusterLayout]:
+    """Locks the folder, writes the files of its nodes, and yields their layout.
 
-
-def restore_local(
-    url: str, options: list[str], folder: Path, *, brokers: int | None, secure: bool, settings: list[str] | None
-) -> None:
-    """Restores into the cluster of this folder, whose data must be gone, or into a new one. Does not start it."""
-    check_operating_system()
+    If the folder has no cluster, one is created, and removed again if the block fails.
+    """
     if brokers is not None and not 1 <= brokers <= 100:
         fail("--brokers must be 1 to 100", code=2)
     wanted = UpOptions(brokers, None, None, None, None, None, False, secure)
@@ -44,13 +36,12 @@ def restore_local(
     with lock(folder):
         cluster = StandingCluster.create(folder, _plan(wanted)) if is_new else existing_cluster(folder, wanted)
         try:
-            nodes = prepare_restore(cluster.layout, cluster.processes)
-            run_restore(url, [*options, *nodes, *(first_user_options(folder) if cluster.layout.is_secure else ())])
+            prepare_restore(cluster.layout, cluster.processes)
+            yield cluster.layout
         except BaseException:
             if is_new:  # it would keep a wrong URL or setting for good
                 remove(folder, keeps_bucket=True)
             raise
-    say(f"Start it with: klamm up{option_for(folder)}")
 
 
 def _plan(wanted: UpOptions) -> ClusterPlan:

@@ -1,10 +1,8 @@
-"""`klamm recover`. The work needs the code of the servers, so another process does it (deploy/node/recover.py)."""
+"""`klamm recover`. deploy/node/recover.py does the work."""
 
 from __future__ import annotations
 
 import contextlib
-import subprocess
-import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -12,7 +10,7 @@ import typer
 
 from ..deploy.machine.errors import DeployError, check_operating_system
 from ..deploy.machine.layout import CONFIG_FILE, REGISTRY, check_folder
-from ..deploy.machine.security_files import first_user_options
+from ..deploy.machine.security_files import first_users
 from ..deploy.machine.standing_cluster import StandingCluster, exists, lock, no_cluster
 from .folder import FOLDER, Folder
 
@@ -45,24 +43,24 @@ def recover(
     docs/operations/troubleshooting.md.
     """
     check_operating_system()
+    from ..deploy.node.recover import RecoverOptions, run_recovery  # here, because it imports the servers
+
     files = config or _node_files(folder)
     if not files:
         raise DeployError(f"{no_cluster(folder)}, or name the file of a node on this machine with --config")
-    options = [
-        *(f"--config={file}" for file in files),
-        *(f"--report={file}" for file in report or ()),
-        *(f"--add-scram={user}" for user in add_scram or ()),
-        *([] if save_report is None else [f"--save-report={save_report}"]),
-        *(["--dry-run"] if dry_run else []),
-        *(["--yes"] if yes else []),
-    ]
     is_standing = not config and exists(folder)
-    if is_standing and StandingCluster.load(folder).layout.is_secure:  # its folder has the passwords of its two users
-        options += [option.replace("--add-scram", "--if-users-lost", 1) for option in first_user_options(folder)]
+    has_passwords = is_standing and StandingCluster.load(folder).layout.is_secure
+    options = RecoverOptions(
+        config_files=files,
+        reports=report or (),
+        save_report=save_report,
+        users=add_scram or (),
+        users_if_lost=first_users(folder) if has_passwords else (),
+        dry_run=dry_run,
+        is_confirmed=yes,
+    )
     with lock(folder) if is_standing else contextlib.nullcontext():
-        done = subprocess.run([sys.executable, "-P", "-m", "klamm.deploy.node.recover", *options], check=False)
-    if done.returncode:
-        raise typer.Exit(2 if done.returncode == 2 else 1)
+        raise typer.Exit(run_recovery(options))
 
 
 def _node_files(folder: Path) -> list[Path]:

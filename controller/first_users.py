@@ -17,6 +17,7 @@ from typing import Final, TextIO
 
 from ..cluster.security.scram_credential import ITERATIONS_MIN, ScramCredential, ScramMechanism
 from ..proto.command_pb2 import AlterScramCredentialsCommand
+from ..proto.errors import KafkaConfigurationError
 from ..proto.scram_salt import new_salt
 from .decisions.result import ItemError
 from .decisions.security import decide_credential
@@ -46,11 +47,22 @@ def add_option(parser: ArgumentParser) -> None:
 def parse_users(parser: ArgumentParser, options: Sequence[str]) -> tuple[ScramCredential, ...]:
     """Reads the values of `--add-scram`. A mistake in them ends the program with exit code 2."""
     try:
+        return credentials_from(options)
+    except KafkaConfigurationError as error:
+        parser.error(str(error))
+
+
+def credentials_from(options: Sequence[str]) -> tuple[ScramCredential, ...]:
+    """Returns the credentials for the values of `--add-scram`.
+
+    :raises KafkaConfigurationError: a value is not valid, or its password cannot be read
+    """
+    try:
         if len(options) > FIRST_USERS_MAX:
             raise ValueError(f"at most {FIRST_USERS_MAX} users; add more when the cluster is running")
         return tuple(map(_parse_user, options))
     except (ValueError, OSError) as error:
-        parser.error(f"--add-scram: {error}")
+        raise KafkaConfigurationError(f"--add-scram: {error}") from None
 
 
 def _parse_user(option: str) -> ScramCredential:

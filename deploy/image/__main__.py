@@ -97,14 +97,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         from ...controller import format as controller_format  # it imports gRPC, for which a node first sets variables
 
         return controller_format.main([command, "--config", str(file), *given])
-    if command == "recover":
-        from ..node import recover  # it imports gRPC, too
-
-        return recover.main(["--config", str(file), *given])
-    if command == "restore":
-        from ..node import restore
-
-        return restore.main(["--config", str(file), *given])
+    if command in ("recover", "restore"):
+        os.execv(sys.executable, [sys.executable, "-P", "-m", "klamm.cli", command, "--config", str(file), *given])
     if command not in ("", "start"):
         known = "start, config, join, readmit, recover, restore or NAME=VALUE"
         print(f"unknown command {command!r}: use {known}", file=sys.stderr)

@@ -28,7 +28,7 @@ from .node_process import (
 )
 from .polling import monotonic
 from .quorum_formation import is_formed, mark_formed
-from .security_files import create_secrets, first_user_options
+from .security_files import create_secrets, first_users
 
 POLL_SECONDS: Final = 0.002
 
@@ -138,10 +138,10 @@ class ClusterProcesses:
 
     def _command_of(self, spec: NodeSpec) -> Sequence[str]:
         new_quorum = (spec.role == CONTROLLER or spec.is_combined) and not is_formed(self._layout.folder)
-        users = first_user_options(self._layout.folder) if new_quorum and self._layout.is_secure else ()
+        users = first_users(self._layout.folder) if new_quorum and self._layout.is_secure else ()
         takes_faults = self._layout.is_testing and (spec.role != CONTROLLER or spec.is_combined)
         testing = ("--testing", str(self._layout.control_socket)) if takes_faults else ()
-        return [*self._command(spec, new_quorum=new_quorum), *users, *testing]
+        return [*self._command(spec, new_quorum=new_quorum), *(f"--add-scram={user}" for user in users), *testing]
 
     def await_ready(
         self, started: Sequence[NodeProcess], *, timeout_s: float, on_progress: OnProgress | None = None

@@ -108,10 +108,10 @@ def create_secrets(folder: Path, host: str) -> None:
     write_private(folder / _FOLDER / _BROKERS, key_store.decode())
 
 
-def first_user_options(folder: Path) -> list[str]:
-    """Returns the options for the first start of controllers, which let both users log in."""
+def first_users(folder: Path) -> list[str]:
+    """Returns the values of `--add-scram` that let both users log in."""
     return [
-        f"--add-scram={mechanism}=[name={user},password-file={user_folder(folder, user) / _PASSWORD}]"
+        f"{mechanism}=[name={user},password-file={user_folder(folder, user) / _PASSWORD}]"
         for user in (ADMIN, APP)
         for mechanism in MECHANISMS
     ]

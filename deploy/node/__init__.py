@@ -1,3 +1,1 @@
-"""The programs that run as processes: a combined broker and controller, the launcher, `klamm node start` and `klamm
-recover`.
-"""
+"""The programs that need the code of both servers: a combined node, the launcher, recovery and restore."""

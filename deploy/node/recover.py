@@ -1,29 +1,25 @@
-"""`python -m klamm.deploy.node.recover`: the program behind `klamm recover` (see "Lost controllers" in
-docs/operations/troubleshooting.md).
+"""The work of `klamm recover` (see "Lost controllers" in docs/operations/troubleshooting.md).
 
 It reads the data folders that the configuration files name, and the reports of other machines. The controllers among
 these files get the recovered metadata, and are the whole quorum afterwards. The brokers' folders are only read.
-
-Exit code: 0 done, 1 refused (the message says why and what to do), 2 wrong usage or configuration.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import secrets
 import sys
 import textwrap
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from ...broker.log.errors import LogDirectoryError
 from ...cluster.process.file_system import RealFileSystem, write_file_atomically
-from ...cluster.security.scram_credential import ScramCredential
 from ...controller.config import ControllerConfig
 from ...controller.decisions.security import SECRET_BYTES
 from ...controller.first_start import ask
-from ...controller.first_users import add_option, parse_users
+from ...controller.first_users import credentials_from
 from ...controller.raft.contract import RaftError
 from ...controller.raft.durable_files import DiskFiles
 from ...controller.recovery.folders import survey_controller, write_recovered
@@ -34,28 +30,35 @@ from ...proto.recovery_pb2 import Survey
 from .survey import controller_folder, encode_report, load_roles, read_report, survey_brokers
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Runs the command; returns its exit code."""
-    parser = argparse.ArgumentParser(prog="klamm recover", description="Recover the metadata of a cluster.")
-    parser.add_argument("--config", type=Path, action="append", required=True, metavar="F", help="the file of a node")
-    parser.add_argument("--report", type=Path, action="append", default=[], metavar="F", help="of another machine")
-    parser.add_argument("--save-report", metavar="F", help="only write a report; - for standard output")
-    parser.add_argument("--dry-run", action="store_true", help="only show the plan")
-    parser.add_argument("--yes", action="store_true", help="do not ask")
-    add_option(parser)
-    parser.add_argument("--if-users-lost", action="append", default=[], metavar="USER", help="added if none is left")
-    given = parser.parse_args(arguments)
+@dataclass(frozen=True, kw_only=True)
+class RecoverOptions:
+    """What to recover, and how. The help of `klamm recover` explains the options."""
+
+    config_files: Sequence[Path]
+    reports: Sequence[Path] = ()
+    save_report: str | None = None
+    users: Sequence[str] = ()  # values of --add-scram
+    users_if_lost: Sequence[str] = ()  # the same, but they are added only if no user is left
+    dry_run: bool = False
+    is_confirmed: bool = False
+
+
+def run_recovery(options: RecoverOptions) -> int:
+    """Recovers the metadata or saves a report, and prints what happened.
+
+    Returns the exit code: 0 for success, 1 for a refusal, and 2 for a wrong option or configuration.
+    """
     try:
-        survey, controllers = _read_folders(given.config)
-        if given.save_report is not None:
-            _save(survey, given.save_report)
-            return 0
-        users = (parse_users(parser, given.add_scram), parse_users(parser, given.if_users_lost))
-        return _recover(survey, controllers, given, *users)
+        survey, controllers = _read_folders(options.config_files)
+        if options.save_report is None:
+            _recover(survey, controllers, options)
+        else:
+            _save(survey, options.save_report)
     except (KafkaConfigurationError, RecoveryError, RaftError, LogDirectoryError, OSError) as error:
         reason = f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else error
         print(f"klamm recover: {reason}", file=sys.stderr)
         return 2 if isinstance(error, KafkaConfigurationError) else 1
+    return 0
 
 
 def _read_folders(files: Sequence[Path]) -> tuple[Survey, list[ControllerConfig]]:
@@ -83,28 +86,24 @@ def _save(survey: Survey, file: str) -> None:
     print(f"Wrote {file}, with {log_count} logs. Keep it secret: it has login keys.")
 
 
-def _recover(
-    survey: Survey,
-    controllers: Sequence[ControllerConfig],
-    given: argparse.Namespace,
-    users: Sequence[ScramCredential],
-    if_lost: Sequence[ScramCredential],
-) -> int:
+def _recover(survey: Survey, controllers: Sequence[ControllerConfig], options: RecoverOptions) -> None:
+    users = credentials_from(options.users)
+    if_lost = credentials_from(options.users_if_lost)
     voters = sorted(config.node_id for config in controllers)
     if not voters or len(set(voters)) < len(voters):
         raise RecoveryError(
             "name each controller to recover once with --config. On the machine of a broker alone, use --save-report"
         )
-    for path in given.report:
+    for path in options.reports:
         survey.MergeFrom(read_report(path))
     plan = plan_recovery(survey, users=users, users_if_lost=if_lost, secret=secrets.token_bytes(SECRET_BYTES))
     for line in describe_plan(plan, survey, voters):
         print(textwrap.fill(line, 120, initial_indent="* ", subsequent_indent="  ", break_on_hyphens=False))
-    if given.dry_run:
+    if options.dry_run:
         print("Nothing was changed.")
-        return 0
+        return
     _require_stopped(controllers)
-    if not given.yes:
+    if not options.is_confirmed:
         if not _is_confirmed():
             raise RecoveryError("nothing was changed. To recover without being asked, add --yes")
         _require_stopped(controllers)
@@ -120,7 +119,6 @@ def _recover(
         )
     else:
         print("Now start the nodes.")
-    return 0
 
 
 def _require_stopped(controllers: Sequence[ControllerConfig]) -> None:
@@ -151,7 +149,3 @@ def _is_confirmed() -> bool:
     except (EOFError, KeyboardInterrupt):
         print()
         return False
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,15 +1,11 @@
-"""`python -m klamm.deploy.node.restore`: the program behind `klamm restore URL` (docs/operations/object-storage.md).
-
-Exit code: 0 done, 1 refused or failed (the message says why and what to do), 2 wrong usage or configuration.
-"""
+"""The work of `klamm restore URL` (docs/operations/object-storage.md)."""
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import sys
-from collections.abc import Sequence
-from datetime import datetime
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +17,7 @@ from ...broker.log.errors import LogDirectoryError
 from ...cluster.process.file_system import RealFileSystem
 from ...cluster.settings.node_config import ConfigDefinition
 from ...cluster.settings.setting import build, key_of, keys_of
-from ...controller.first_users import add_option, parse_users
+from ...controller.first_users import credentials_from
 from ...controller.raft.contract import RaftError
 from ...controller.raft.durable_files import DiskFiles
 from ...controller.recovery.plan import RecoveryError
@@ -35,51 +31,49 @@ _SILENCE_MS: Final = 30_000
 """Three times the usual interval of rounds."""
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Runs the command; returns its exit code. cli/archive.py explains the options."""
-    parser = argparse.ArgumentParser(prog="klamm restore", description="Bring back a cluster from its bucket.")
-    parser.add_argument("url")
-    parser.add_argument("--config", type=Path, action="append", default=[], metavar="FILE")
-    parser.add_argument("--broker", type=broker, action="append", default=[], metavar="ID[:RACK]")
-    parser.add_argument("--setting", action="append", default=[], metavar="NAME=VALUE")
-    parser.add_argument("--leave-out", action="append", default=[], metavar="TOPIC")
-    parser.add_argument("--at", type=time, metavar="TIME")
-    for option in ("--cluster", "--join", "--take-over-for"):
-        parser.add_argument(option, metavar="ID")
-    for option in ("--take-over", "--list", "--testing", "--old-is-down"):
-        parser.add_argument(option, action="store_true")
-    add_option(parser)
-    given = parser.parse_args(arguments)
+@dataclass(frozen=True, kw_only=True)
+class RestoreOptions:
+    """What to restore, and into which nodes. The help of `klamm restore` explains the options."""
+
+    url: str
+    config_files: Sequence[Path]
+    bucket_settings: Sequence[str]  # NAME=VALUE
+    old_cluster_id: str | None
+    at_ms: int | None
+    left_out_topics: Sequence[str]
+    other_brokers: Mapping[int, str]  # the rack of each broker on another machine
+    join: str | None
+    list_only: bool
+    take_over: bool
+    take_over_for: str | None
+    old_is_down: bool  # take over without waiting to see whether the old cluster still makes rounds
+    is_testing: bool
+    users: Sequence[str] = ()  # the logins of a secure local cluster, written as for --add-scram
+
+
+def run_restore(options: RestoreOptions) -> int:
+    """Restores the nodes on this machine, and prints what happened.
+
+    Returns the exit code: 0 for success, 1 for a refusal or a failure, and 2 for a wrong option or configuration.
+    """
     try:
-        roles = [load_roles(file) for file in dict.fromkeys(given.config)]
+        roles = [load_roles(file) for file in dict.fromkeys(options.config_files)]
         brokers = [config for config, _ in roles if config is not None]
         machine = Machine(
-            open_store(_bucket_config(given.url, brokers, given.setting), RealFileSystem()),
+            open_store(_bucket_config(options.url, brokers, options.bucket_settings), RealFileSystem()),
             [(config, RealFileSystem()) for config in brokers],
             [(config, DiskFiles()) for _, config in roles if config is not None],
-            given.testing,
-            parse_users(parser, given.add_scram),
+            options.is_testing,
+            credentials_from(options.users),
         )
-        asyncio.run(_run(machine, given))
+        asyncio.run(_run(machine, options))
     except (KafkaError, RecoveryError, RaftError, LogDirectoryError, OSError) as error:
         print(f"klamm restore: {error}", file=sys.stderr)
         return 2 if isinstance(error, KafkaConfigurationError) else 1
     except KeyboardInterrupt:
         print("klamm restore: interrupted; run it again before you start a node", file=sys.stderr)
-        return 1
+        raise
     return 0
-
-
-def broker(text: str) -> tuple[int, str]:
-    """argparse names this function, and the next, if a value is wrong."""
-    broker_id, _, rack = text.partition(":")
-    if not 0 <= int(broker_id) < 2**31:
-        raise ValueError(text)
-    return int(broker_id), rack
-
-
-def time(text: str) -> int:
-    return int(datetime.fromisoformat(text).timestamp() * 1000)
 
 
 def _bucket_config(url: str, brokers: Sequence[BrokerConfig], settings: Sequence[str]) -> BucketConfig:
@@ -93,26 +87,31 @@ def _bucket_config(url: str, brokers: Sequence[BrokerConfig], settings: Sequence
     return brokers[0].bucket if brokers else config
 
 
-async def _run(machine: Machine, given: argparse.Namespace) -> None:
+async def _run(machine: Machine, options: RestoreOptions) -> None:
     def skipped(name: RoundName, error: Exception) -> None:
         print(f"The round of {shown_time(name.time_ms)} is not complete ({error}). Trying the one before.", flush=True)
 
-    if given.list:
-        for name in round_names(await list_keys(machine.store, f"{given.cluster}/{ROUNDS}" if given.cluster else "")):
+    if options.list_only:
+        prefix = f"{options.old_cluster_id}/{ROUNDS}" if options.old_cluster_id else ""
+        for name in round_names(await list_keys(machine.store, prefix)):
             print(name.cluster_id, shown_time(name.time_ms))
         return
-    cluster_id = given.take_over_for
+    cluster_id = options.take_over_for
     if cluster_id is None:
-        if given.join is None:
+        if options.join is None:
             restored = await machine.restore(
-                given.cluster, at_ms=given.at, racks=dict(given.broker), left_out=given.leave_out, on_skipped=skipped
+                options.old_cluster_id,
+                at_ms=options.at_ms,
+                racks=options.other_brokers,
+                left_out=options.left_out_topics,
+                on_skipped=skipped,
             )
         else:
-            restored = await machine.join(given.join)
-        _describe(restored, machine, given.url if given.join is None else None)
+            restored = await machine.join(options.join)
+        _describe(restored, machine, options.url if options.join is None else None)
         cluster_id = restored.plan.cluster_id
-    if given.take_over or given.take_over_for:
-        await take_over(machine.store, cluster_id, 0 if given.old_is_down else _SILENCE_MS, _say_waiting)
+    if options.take_over or options.take_over_for:
+        await take_over(machine.store, cluster_id, 0 if options.old_is_down else _SILENCE_MS, _say_waiting)
         print("After its first round, the new cluster deletes the old one's rounds, and the objects it does not need.")
     else:
         print(f"The old cluster's objects are only read. If it is gone for good, add --take-over-for={cluster_id}.")
@@ -138,7 +137,3 @@ def _describe(restored: Restored, machine: Machine, url: str | None) -> None:
         print(
             f"Before you start any node, run on the others: klamm restore {url} --config FILE --join={plan.cluster_id}"
         )
-
-
-if __name__ == "__main__":
-    sys.exit(main())

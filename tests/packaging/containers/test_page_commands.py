@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 import yaml
+from harness.klamm_command import run_klamm
 from harness.manifests import Manifest, config_map, the_one
 from harness.repository import ROOT
 from harness.samples import run_shell, sample
-from klamm.deploy.node import recover
 
 needs_helm = pytest.mark.skipif(not (shutil.which("helm") and shutil.which("kubectl")), reason="needs helm and kubectl")
 
@@ -79,8 +79,9 @@ def test_the_nodes_and_the_s3_server_find_their_files_in_the_secrets(tmp_path: P
         assert set() < set(re.findall(r"/etc/(?:bucket|s3|kafka/secrets)/[\w.]+", text)) <= present
 
 
-def test_recover_has_the_options_of_the_page(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_recover_has_the_options_of_the_page(tmp_path: Path) -> None:
     save, use = re.findall(r"klamm\.deploy\.image recover ([^<>]+)", sample("compose-recover"))
     for options in (save, use):
-        assert recover.main(["--config", str(tmp_path / "missing"), *options.split()]) != 0
-        assert "missing" in capsys.readouterr().err, "it got as far as the node's file"
+        done = run_klamm("recover", "--config", str(tmp_path / "missing"), *options.split())
+        assert done.returncode != 0
+        assert "missing" in done.stderr, "it got as far as the node's file"

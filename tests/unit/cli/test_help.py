@@ -64,7 +64,7 @@ def test_a_client_command_imports_little_more_than_grpc() -> None:
         "from klamm.cli.terminal.output import print_table\n"
         "print_table(['topic'], [['orders']])\n"
         "try:\n    main()\nexcept SystemExit as end:\n    assert end.code == 1\n"
-        "print(sorted({'crc32c', 'grpc', 'rich'} & set(sys.modules)))\n"
+        "print(sorted({'crc32c', 'grpc', 'klamm.broker', 'klamm.controller', 'rich'} & set(sys.modules)))\n"
     )
     arguments = ["topics", "list", "--bootstrap-servers", f"127.0.0.1:{free_range(1)}"]
     done = subprocess.run([sys.executable, "-c", program, *arguments], capture_output=True, text=True, check=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 from unittest.mock import MagicMock
 
@@ -15,7 +14,7 @@ def test_the_file_of_a_schema_registry_is_not_that_of_a_node(tmp_path: Path, mon
     for file in files:
         file.parent.mkdir()
         file.touch()
-    run = MagicMock(return_value=MagicMock(returncode=0))
-    monkeypatch.setattr(subprocess, "run", run)
+    run = MagicMock(return_value=0)
+    monkeypatch.setattr("klamm.deploy.node.recover.run_recovery", run)
     assert run_klamm("recover", "--folder", str(tmp_path), is_known=True).returncode == 0
-    assert run.call_args.args[0][4:] == [f"--config={file}" for file in files[:3]]
+    assert run.call_args.args[0].config_files == files[:3]

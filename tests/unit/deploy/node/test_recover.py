@@ -1,9 +1,10 @@
-"""The program behind `klamm recover`, with real folders and no running node."""
+"""The work of `klamm recover`, with real folders and no running node."""
 
 from __future__ import annotations
 
 import io
 from pathlib import Path
+from typing import Any
 from uuid import uuid4
 
 import pytest
@@ -16,6 +17,10 @@ from klamm.deploy.node.survey import load_roles, read_report
 from klamm.proto.identifiers import BrokerId
 
 TOPIC_ID = uuid4()
+
+
+def _recover(node: Path, **options: Any) -> int:
+    return recover.run_recovery(recover.RecoverOptions(config_files=[node], **options))
 
 
 @pytest.fixture
@@ -45,10 +50,10 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return file
 
 
-@pytest.mark.parametrize(("option", "answer", "code"), [(["--dry-run"], "", 0), ([], "n\n", 1), ([], "", 1)])
+@pytest.mark.parametrize(("dry_run", "answer", "code"), [(True, "", 0), (False, "n\n", 1), (False, "", 1)])
 def test_nothing_changes_before_the_plan_is_confirmed(
     node: Path,
-    option: list[str],
+    dry_run: bool,
     answer: str,
     code: int,
     monkeypatch: pytest.MonkeyPatch,
@@ -56,33 +61,33 @@ def test_nothing_changes_before_the_plan_is_confirmed(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     before = sorted(node.parent.rglob("*"))
-    assert recover.main(["--config", str(node), *option]) == code
+    assert _recover(node, dry_run=dry_run) == code
     plan = capsys.readouterr().out
     assert "topics: 1, partitions: 2" in plan and "Leader epochs go on from 60001" in plan
     assert sorted(node.parent.rglob("*")) == before
 
 
 def test_a_second_recovery_starts_from_the_first(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert [recover.main(["--config", str(node), "--yes"]) for _ in range(2)] == [0, 0]
+    assert [_recover(node, is_confirmed=True) for _ in range(2)] == [0, 0]
     assert "The metadata come from the folder of controller 1" in capsys.readouterr().out
 
 
 def test_other_controllers_must_be_formatted_before_they_start(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
     node.write_text(node.read_text().replace("1@localhost:9292", "1@localhost:9292,2@localhost:2,3@localhost:3"))
-    assert recover.main(["--config", str(node), "--yes"]) == 0
+    assert _recover(node, is_confirmed=True) == 0
     said = capsys.readouterr().out
     assert said.index("join --set-aside") < said.index("start the nodes") < said.index("controller add")
 
 
 def test_a_missing_report_is_named(node: Path, capsys: pytest.CaptureFixture[str]) -> None:
     missing = node.with_name("missing")
-    assert recover.main(["--config", str(node), "--report", str(missing)]) == 1
+    assert _recover(node, reports=[missing]) == 1
     assert capsys.readouterr().err == f"klamm recover: {missing}: No such file or directory\n"
 
 
 def test_reports_are_private_can_be_joined_and_are_checked(node: Path) -> None:
     report = node.with_name("report")
-    assert recover.main(["--config", str(node), "--save-report", str(report)]) == 0
+    assert _recover(node, save_report=str(report)) == 0
     assert report.stat().st_mode & 0o077 == 0
     text = report.read_text()
     report.write_text(f"a line of the container\n{text}{text}")
@@ -102,7 +107,7 @@ def test_all_log_directories_are_read_and_a_missing_one_is_named(
     (first / "orders-0").rename(second / "orders-0")
     properties = MetaProperties(BrokerId(1), uuid4(), "c" * 22, False, of_broker, ((uuid4(), "/gone"),))
     write_meta_properties(RealFileSystem(), str(second), properties.encode().encode())
-    assert recover.main(["--config", str(node), "--save-report", str(node.parent / "report")]) == 0
+    assert _recover(node, save_report=str(node.parent / "report")) == 0
     assert "the log directory /gone of broker 1 is missing" in capsys.readouterr().err
     found = read_report(node.parent / "report").brokers[0]
     assert (found.log_dir_id, found.lacks_log_dir, len(found.logs)) == (of_broker.bytes, True, 1)

@@ -1,0 +1,34 @@
+"""`klamm restore URL` refuses wrong options, and the image runs the same commands as everybody else."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from harness.klamm_command import run_klamm
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("option", ["--at", "--broker"])
+def test_a_wrong_value_is_named_and_leaves_no_cluster(option: str, tmp_path: Path) -> None:
+    refused = run_klamm("restore", (tmp_path / "bucket").as_uri(), option, "nonsense", folder=tmp_path, is_known=True)
+    assert refused.returncode == 2
+    assert option in refused.stderr
+    assert not list(tmp_path.rglob("*.properties"))
+
+
+@pytest.mark.parametrize("command", ["recover", "restore"])
+def test_the_image_runs_the_command_on_its_own_node(command: str, tmp_path: Path) -> None:
+    url = tmp_path.as_uri()
+    variables = {
+        "KAFKA_LOG_DIRS": str(tmp_path / "data"),
+        "KAFKA_REMOTE_LOG_STORAGE_URL": url,
+        "KLAMM_BOOTSTRAP_SERVERS": "localhost:9192",  # as in the Dockerfile
+        "KLAMM_RUN_FOLDER": str(tmp_path / "run"),
+    }
+    options = [url, "--list"] if command == "restore" else ["--save-report", "-"]
+    program = [sys.executable, "-P", "-m", "klamm.deploy.image", command, *options]
+    done = subprocess.run(program, env=os.environ | variables, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
