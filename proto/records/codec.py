@@ -29,6 +29,7 @@ from .batch import (
     Buffer,
     RecordBatchHeader,
 )
+from .compression import lz4_library
 from .scan import scan_records
 
 _LENGTH: Final = struct.Struct(">i")
@@ -68,10 +69,13 @@ def _snappy(data: bytes) -> bytes:
 
 
 def _lz4(data: bytes) -> bytes:
-    import lz4.frame
-
     # KIP-57: blocks must not be linked.
-    compressed: bytes = lz4.frame.compress(data, block_linked=False, store_size=False)
+    frame = lz4_library()
+    if frame is None:
+        compressor = cramjam.lz4.Compressor(level=0, content_checksum=False, block_linked=False)
+        compressor.compress(data)
+        return bytes(compressor.finish())
+    compressed: bytes = frame.compress(data, block_linked=False, store_size=False)
     return compressed
 
 

@@ -8,6 +8,9 @@ from __future__ import annotations
 
 import struct
 import zlib
+from collections.abc import Callable
+from functools import cache
+from types import ModuleType
 from typing import Final
 
 from ..errors import CorruptRecordError, InvalidRecordError, UnsupportedCompressionTypeError
@@ -24,7 +27,15 @@ of empty ones would take seconds."""
 _LZ4: Final = 3
 _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_INDEPENDENT_BLOCKS: Final = 0x20
+_LZ4_BLOCK_CHECKSUMS: Final = 0x10
+_LZ4_CONTENT_SIZE: Final = 0x08
+_LZ4_CONTENT_CHECKSUM: Final = 0x04
 _LZ4_RESERVED: Final = 0x03
+_LZ4_HEADER_SIZE_MIN: Final = 7
+_LZ4_CONTENT_SIZE_BYTES: Final = 8
+_LZ4_CHECKSUM_BYTES: Final = 4
+_LZ4_BLOCK_HEADER: Final = struct.Struct("<I")
+_LZ4_BLOCK_SIZE_MASK: Final = 0x7FFFFFFF  # the highest bit marks an uncompressed block
 _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_SIZE: Final = 16
 _BLOCK_SIZE: Final = struct.Struct(">i")
@@ -132,9 +143,23 @@ def _unsnappy(data: bytes, size_bytes_max: int) -> bytes:
         raise CorruptRecordError(f"the records are not snappy: {error}") from error
 
 
-def _unlz4(data: bytes, size_bytes_max: int) -> bytes:
-    import lz4.frame as frame
+@cache
+def lz4_library() -> ModuleType | None:
+    """Returns `lz4.frame`, or None where cramjam must do its work: lz4 has no wheel for the newest Python."""
+    try:
+        import lz4.frame
+    except ImportError:
+        return None
+    library: ModuleType = lz4.frame
+    return library
 
+
+def _unlz4(data: bytes, size_bytes_max: int) -> bytes:
+    frame = lz4_library()
+    if frame is None:
+        from cramjam import lz4
+
+        return _decompress_with_cramjam("lz4", lz4.decompress_into, _first_lz4_frame(data), size_bytes_max)
     try:
         # The library allocates all of `max_length`, which would take most of the time for a small batch.
         for size in (min(max(len(data) * 8, _FIRST_GUESS_MIN), size_bytes_max + 1), size_bytes_max + 1):
@@ -150,18 +175,50 @@ def _unlz4(data: bytes, size_bytes_max: int) -> bytes:
     return bytes(records)
 
 
+def _first_lz4_frame(data: bytes) -> bytes:
+    """Returns the frame at the start of `data`.
+
+    Kafka and the lz4 library ignore what follows it, but cramjam reads on. A broker would then accept records in a
+    second frame, which Java consumers cannot see.
+    """
+    if len(data) < _LZ4_HEADER_SIZE_MIN or not data.startswith(_LZ4_MAGIC):
+        raise CorruptRecordError("the records are not an lz4 frame")
+    flags = data[len(_LZ4_MAGIC)]
+    position = _LZ4_HEADER_SIZE_MIN
+    if flags & _LZ4_CONTENT_SIZE:
+        position += _LZ4_CONTENT_SIZE_BYTES
+    block_checksum_bytes = _LZ4_CHECKSUM_BYTES if flags & _LZ4_BLOCK_CHECKSUMS else 0
+    content_checksum_bytes = _LZ4_CHECKSUM_BYTES if flags & _LZ4_CONTENT_CHECKSUM else 0
+
+    while position + _LZ4_BLOCK_HEADER.size + content_checksum_bytes <= len(data):
+        (block_header,) = _LZ4_BLOCK_HEADER.unpack_from(data, position)
+        position += _LZ4_BLOCK_HEADER.size
+        if block_header == 0:  # the end mark
+            return data[: position + content_checksum_bytes]
+        position += (block_header & _LZ4_BLOCK_SIZE_MASK) + block_checksum_bytes
+    raise CorruptRecordError("the lz4 frame of the records ends early")
+
+
 def _unzstd(data: bytes, size_bytes_max: int) -> bytes:
-    from cramjam import DecompressionError, zstd
+    from cramjam import zstd
+
+    return _decompress_with_cramjam("zstd", zstd.decompress_into, data, size_bytes_max)
+
+
+def _decompress_with_cramjam(
+    codec_name: str, decompress_into: Callable[[bytes, bytearray], int], data: bytes, size_bytes_max: int
+) -> bytes:
+    from cramjam import DecompressionError
 
     # The library has no limit of its own, but reports if the buffer is too small.
     size = min(max(len(data) * 8, _FIRST_GUESS_MIN), size_bytes_max)
     while True:
         buffer = bytearray(size)
         try:
-            written = zstd.decompress_into(data, buffer)
+            written = decompress_into(data, buffer)
         except (DecompressionError, ValueError) as error:
             if "whole buffer" not in str(error):
-                raise CorruptRecordError(f"the records are not zstd: {error}") from error
+                raise CorruptRecordError(f"the records are not {codec_name}: {error}") from error
         else:
             return bytes(memoryview(buffer)[:written])
         if size >= size_bytes_max:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import cramjam
-import lz4.frame
+from aiokafka.codec import lz4_encode
 from crc32c import crc32c
 from klamm.proto.records.scan import write_varint
 
@@ -98,7 +98,11 @@ HOUR: Final = {"message.timestamp.before.max.ms": "3600000"}
 ROWS: Final = b"".join(record(number, value=b"x" * 50) for number in range(200))
 _LINKED: Final = bytes.fromhex("04224d184040c0") + struct.pack("<I", len(GOOD) | 1 << 31) + GOOD + bytes(4)
 """The library links blocks only if there are several."""
-_LZ4: Final = lz4.frame.compress(GOOD, block_linked=False, store_size=False)
+_LZ4: Final = bytes(lz4_encode(GOOD))
+LZ4_WITH_CHECKSUMS: Final = bytes.fromhex(
+    "04224d187c401a00000000000000b81a00008018000000026b0a76616c75650018000202026b0a76616c756500bfcf846200000000bfcf8462"
+)
+"""`GOOD` in a frame with its size and both kinds of checksum, which cramjam cannot write."""
 
 STRANGE: Final[Mapping[str, Strange]] = {
     "nothing wrong": Strange(GOOD, fields={"newest": 1}),
@@ -177,10 +181,7 @@ STRANGE: Final[Mapping[str, Strange]] = {
         _LZ4[:6] + bytes((_LZ4[6] ^ 1,)) + _LZ4[7:], fields={"attributes": 3}, error=UNKNOWN
     ),
     "lz4 without its end mark": Strange(_LZ4[:-4], fields={"attributes": 3}, error=UNKNOWN),
-    "lz4 with checksums": Strange(
-        lz4.frame.compress(GOOD, block_linked=False, block_checksum=True, content_checksum=True),
-        fields={"attributes": 3},
-    ),
+    "lz4 with checksums": Strange(LZ4_WITH_CHECKSUMS, fields={"attributes": 3}),
     "zstd": Strange(bytes(cramjam.zstd.compress(GOOD)), fields={"attributes": 4}),
     "zstd that is none": Strange(b"no zstd at all", fields={"attributes": 4}, error=UNKNOWN),
     "zstd that ends early": Strange(
@@ -195,7 +196,7 @@ STRANGE: Final[Mapping[str, Strange]] = {
         bytes(cramjam.zstd.compress(record(0))) + bytes(cramjam.zstd.compress(record(1))), fields={"attributes": 4}
     ),
     "lz4 in two frames": Strange(
-        lz4.frame.compress(record(0), block_linked=False) + lz4.frame.compress(record(1), block_linked=False),
+        bytes(lz4_encode(record(0))) + bytes(lz4_encode(record(1))),
         fields={"attributes": 3},
         error=INVALID_RECORD,
     ),

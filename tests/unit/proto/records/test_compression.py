@@ -2,19 +2,31 @@
 
 from __future__ import annotations
 
+import sys
 import tracemalloc
+from collections.abc import Iterator
 
 import pytest
+from harness.strange_batches import GOOD, LZ4_WITH_CHECKSUMS, batch
 from klamm.proto.errors import CorruptRecordError, InvalidRecordError, UnsupportedCompressionTypeError
 from klamm.proto.records.batch import COMPRESSION_NAMES, parse_header
 from klamm.proto.records.codec import build_batch, compress, new_builder
-from klamm.proto.records.compression import decompress, records_of
+from klamm.proto.records.compression import decompress, lz4_library, produced_records_of, records_of
 
-CODECS = range(1, len(COMPRESSION_NAMES))
+LZ4_VARIANTS = ("lz4", "lz4-by-cramjam")
 TEXT = b"".join(b"%d is not %d; " % (number, number + 1) for number in range(20_000))
 
 
-@pytest.mark.parametrize("codec", CODECS, ids=COMPRESSION_NAMES[1:])
+@pytest.fixture(params=["gzip", "snappy", *LZ4_VARIANTS, "zstd"])
+def codec(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
+    if request.param == "lz4-by-cramjam":
+        monkeypatch.setitem(sys.modules, "lz4.frame", None)
+        lz4_library.cache_clear()
+        assert lz4_library() is None
+    yield COMPRESSION_NAMES.index(request.param.removesuffix("-by-cramjam"))
+    lz4_library.cache_clear()
+
+
 def test_what_was_compressed_comes_back_up_to_the_bound(codec: int) -> None:
     data = compress(TEXT, codec)
     assert decompress(data, codec, 1 << 24) == TEXT
@@ -25,7 +37,6 @@ def test_what_was_compressed_comes_back_up_to_the_bound(codec: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("codec", CODECS, ids=COMPRESSION_NAMES[1:])
 def test_a_bomb_takes_no_more_memory_than_is_allowed(codec: int) -> None:
     bomb = compress(bytes(1 << 25), codec)
     tracemalloc.start()
@@ -37,7 +48,6 @@ def test_a_bomb_takes_no_more_memory_than_is_allowed(codec: int) -> None:
         tracemalloc.stop()
 
 
-@pytest.mark.parametrize("codec", CODECS, ids=COMPRESSION_NAMES[1:])
 def test_bytes_that_are_not_of_the_codec_are_refused(codec: int) -> None:
     data = compress(TEXT, codec)
     for cut in (1, 3, 20, len(data) // 2, len(data) - 1):
@@ -46,6 +56,35 @@ def test_bytes_that_are_not_of_the_codec_are_refused(codec: int) -> None:
     for garbage in (b"\x00" * 50, b"\xff" * 50, b"hello, world"):
         with pytest.raises((CorruptRecordError, InvalidRecordError)):
             decompress(garbage, codec, 1 << 24)
+
+
+def test_the_lz4_library_is_used_where_it_has_a_wheel() -> None:
+    assert lz4_library() is not None or sys.version_info >= (3, 15)
+
+
+@pytest.mark.parametrize("codec", LZ4_VARIANTS, indirect=True)
+def test_only_the_first_lz4_frame_is_read(codec: int) -> None:
+    for frame in (compress(GOOD, codec), LZ4_WITH_CHECKSUMS):
+        for rest in (b"", b"\1\2\3", frame):
+            assert decompress(frame + rest, codec, 1 << 20) == GOOD
+
+
+@pytest.mark.parametrize("codec", LZ4_VARIANTS, indirect=True)
+def test_an_lz4_frame_with_checksums_is_refused_wherever_it_is_cut_or_changed(codec: int) -> None:
+    for position in range(len(LZ4_WITH_CHECKSUMS)):
+        changed = bytearray(LZ4_WITH_CHECKSUMS)
+        changed[position] ^= 1
+        for damaged in (LZ4_WITH_CHECKSUMS[:position], bytes(changed)):
+            with pytest.raises(CorruptRecordError):
+                decompress(damaged, codec, 1 << 20)
+
+
+@pytest.mark.parametrize("codec", LZ4_VARIANTS, indirect=True)
+def test_a_broker_accepts_the_lz4_frames_of_either_library(codec: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    produced = batch(compress(TEXT, codec), 1, now_ms=1_000, attributes=codec)
+    monkeypatch.undo()
+    lz4_library.cache_clear()
+    assert produced_records_of(produced, parse_header(produced)) == TEXT
 
 
 def test_plain_snappy_and_several_gzip_members_are_read() -> None:
