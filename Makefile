@@ -40,14 +40,20 @@ $(VENV)/.run: pyproject.toml | $(BIN)/python
 	@touch $@
 
 # Unlike pip, uv compiles no bytecode by default. The workers of the first test run would then each compile the same modules.
-$(VENV)/.dev: export UV_COMPILE_BYTECODE = 1
+$(VENV)/.test $(VENV)/.dev: export UV_COMPILE_BYTECODE = 1
+
+$(VENV)/.test: pyproject.toml | $(BIN)/python
+	@echo "Installing the dependencies of the quick tests"
+	@$(INSTALL) $(VENV) --editable '.[test]'
+	@touch $@ $(VENV)/.run
+
 $(VENV)/.dev: pyproject.toml | $(BIN)/python
 	@echo "Installing the dependencies for development"
 	@$(INSTALL) $(VENV) --editable '.[dev]'
 	@mkdir -p .types && ln -sfn .. .types/klamm
-	@touch $@ $(VENV)/.run
+	@touch $@ $(VENV)/.test $(VENV)/.run
 
-dev: $(VENV)/.dev  ## create .venv for development
+dev: $(VENV)/.dev  ## install all tools and test libraries into .venv
 
 cluster-up: $(VENV)/.run  ## start a cluster with 3 controllers and 3 brokers; UP_OPTIONS="--kafka-port 19092" passes options to `klamm up`
 	@$(BIN)/klamm up $(UP_OPTIONS)
@@ -68,7 +74,7 @@ demo-failover: $(VENV)/.run  ## kill brokers and controllers under load, and che
 # A new worker would run the test again that has ended the last one, and so wait for its time-out again.
 PYTEST = $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 
-test: dev  ## run the quick tests: units, one seed of each simulated world, and a real cluster
+test: $(VENV)/.test  ## run the quick tests: units, one seed of each simulated world, and a real cluster
 	$(PYTEST) -n $(or $(TEST_WORKERS),2) --part quick --durations 10
 
 # Tests with real processes spend much of their time waiting, so it takes four workers to keep two cores busy.
@@ -76,7 +82,7 @@ test-all: dev  ## run all tests; some need Java, kcat or root, and are skipped w
 	$(PYTEST) -n $(or $(TEST_WORKERS),4) $(if $(PART),--part $(PART))
 
 WHEEL_TOOLS := $(VENV)/wheel-tools
-WHEEL_PACKAGES := 'build>=1.4' 'cibuildwheel>=3.2' 'auditwheel>=6.4; sys_platform == "linux"' 'patchelf; sys_platform == "linux"'
+WHEEL_PACKAGES := 'build>=1.4' 'cibuildwheel>=4.2' 'auditwheel>=6.4; sys_platform == "linux"' 'patchelf; sys_platform == "linux"'
 # On Linux, cibuildwheel builds in containers.
 wheels: LOCAL ?= $(shell test "$$(uname)" != Linux || docker info >/dev/null 2>&1 || echo 1)
 

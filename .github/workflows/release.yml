@@ -116,7 +116,7 @@ jobs:
     needs: build-wheels
     strategy:
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
         wheel:
           - { system: linux-amd64, runner: ubuntu-24.04, build: compiled }
           - { system: linux-arm64, runner: ubuntu-24.04-arm, build: compiled }

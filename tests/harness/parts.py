@@ -2,6 +2,7 @@
 
 * `quick` is `make test`: the tests in smoke/ and unit/ without the mark `slow` or `full`. It has only the first two
   cases of a parametrized unit test. It has no test that uses Hypothesis, which needs seconds to start in a new clone.
+  It needs only the extra `test`, and so leaves out unit/tables/.
 * `ci` is what `.ci/run` adds: all other tests and cases without the mark `full`.
 * `full` is what `.ci/run --full` adds: the tests with the mark `full`. `full(keep=2)` leaves a test's first two cases
   in `ci`.
@@ -20,6 +21,8 @@ TESTS: Final = Path(__file__).parents[1]
 PARTS: Final = ("quick", "ci", "full")
 QUICK_FOLDERS: Final = ("smoke", "unit")
 QUICK_CASES: Final = 2
+NEEDS_PYARROW: Final = TESTS / "unit" / "tables"
+"""pyarrow would make the environment of the quick tests more than half as large again."""
 
 _CASE_NUMBER: Final = pytest.StashKey[int]()
 
@@ -30,6 +33,8 @@ def part_of(item: pytest.Item) -> str:
         return "full"
     if item.get_closest_marker("slow") or (isinstance(item, pytest.Function) and is_hypothesis_test(item.obj)):
         return "ci"
+    if item.path.is_relative_to(NEEDS_PYARROW):
+        return "ci"
     folder = item.path.parts[len(TESTS.parts)]
     return "quick" if folder == "smoke" or (folder == "unit" and case < QUICK_CASES) else "ci"
 
@@ -39,9 +44,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Saves the quick part the time to import the other folders."""
+    """Keeps the quick part from importing the other folders, which takes time and needs more packages."""
+    if config.getoption("--part") != "quick":
+        return None
     is_other_folder = collection_path.parent == TESTS and collection_path.name not in QUICK_FOLDERS
-    return True if is_other_folder and config.getoption("--part") == "quick" else None
+    return True if is_other_folder or collection_path == NEEDS_PYARROW else None
 
 
 @pytest.hookimpl(wrapper=True)

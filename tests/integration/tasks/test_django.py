@@ -26,7 +26,7 @@ from versions.run import UV, find_python
 pytestmark = pytest.mark.integration
 
 EXAMPLE = ROOT / "examples" / "django_site"
-NEWER = ("3.12", "3.13", "3.14")
+NEWER = ("3.12", "3.13", "3.14", "3.15")
 
 
 @pytest.fixture(scope="module")

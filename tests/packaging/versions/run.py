@@ -1,8 +1,9 @@
 """Tests Klamm with the lowest versions of its dependencies that pyproject.toml allows, and the newest.
 
 The lowest are tested with the oldest supported Python, because newer ones need newer packages. The newest are tested
-with every other supported Python that this machine has. Each has an environment of its own in a temporary folder, with
-Klamm installed as its users would install it, and runs the tests in `TESTS`.
+with every other supported Python, which micromamba installs from conda-forge if this machine lacks it. Each has an
+environment of its own in a temporary folder, with Klamm installed as its users would install it, and runs the tests in
+`TESTS`. The newest Python also runs `make test`. For every Python, all that `make test` installs must have wheels.
 """
 
 from __future__ import annotations
@@ -50,9 +51,13 @@ EXTRA_TESTS: Final = (
     "tests/unit/tables/formats",
     "tests/unit/tables/test_decoding.py",
 )
-"""Only the lowest versions run these, with the extras `registry` and `tables`. Other test runs have the newest ones."""
+"""These need the extra `tables`. They run with the lowest versions, and with the newest Python, which lacks ptars."""
+NEEDS_LZ4: Final = "tests/contract/test_both_doors.py::test_from_grpc_to_kafka[lz4]"
+"""It reads with kafka-python, which cannot decompress lz4 with cramjam."""
+ONLY_WHEELS: Final = ("--only-binary", ":all:", "--no-binary", "pysyncobj")  # which has none, but is pure Python
 TEST_PACKAGES: Final = (
     "confluent-kafka",
+    "freezegun",
     "hypothesis",
     "kafka-python",
     "opentelemetry-api",
@@ -79,13 +84,30 @@ class Environment(NamedTuple):
 def main() -> int:
     argparse.ArgumentParser(description=__doc__).parse_args()
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    with tempfile.TemporaryDirectory(prefix="klamm-versions-") as name:
+    prefix = "Programming Language :: Python :: "
+    versions = [line.removeprefix(prefix) for line in project["classifiers"] if line.startswith(f"{prefix}3.")]
+    with tempfile.TemporaryDirectory(prefix="klamm-versions-") as name, ThreadPoolExecutor(2) as pool:
         folder = Path(name)
         wheel = _build(folder)
-        environments = list(_environments(project, wheel))
-        with ThreadPoolExecutor(2) as pool:
-            results = list(pool.map(lambda pair: _test(folder / str(pair[0]), pair[1]), enumerate(environments)))
-    return 0 if environments and all(results) else 1
+        have_wheels = [_has_wheels(version, wheel) for version in versions]
+        runs = []
+        for version in reversed(versions):  # the newest takes longest
+            python = find_python(version) or _install_python(version, folder / f"python-{version}")
+            if python is None:
+                print(f"NOT CHECKED: Python {version} is missing, and so is micromamba to install it")
+                continue
+            title = f"Python {version}, newest versions"
+            if version == versions[0]:
+                environment = _lowest_environment(version, python, project, wheel)
+            elif version == versions[-1]:
+                runs.append(pool.submit(_make_test, version, python, folder / "quick"))
+                tests = (*TESTS, *EXTRA_TESTS, f"--deselect={NEEDS_LZ4}")
+                environment = Environment(title, python, (f"{wheel}[tables,test]",), tests)
+            else:
+                environment = Environment(title, python, (str(wheel), *GRPC_PACKAGES))
+            runs.append(pool.submit(_test, folder / version, environment))
+        passed = [run.result() for run in runs]
+    return 0 if passed and all(passed) and all(have_wheels) else 1
 
 
 def _build(folder: Path) -> Path:
@@ -94,23 +116,25 @@ def _build(folder: Path) -> Path:
     return wheel
 
 
-def _environments(project: dict[str, Any], wheel: Path) -> Iterator[Environment]:
-    prefix = "Programming Language :: Python :: "
-    versions = [each.removeprefix(prefix) for each in project["classifiers"] if each.startswith(f"{prefix}3.")]
-    pythons = {version: python for version in versions if (python := find_python(version)) is not None}
-    for version in versions:
-        if version not in pythons:
-            print(f"Python {version} is not installed, and not tested")
-    for version, python in pythons.items():
-        if version == versions[0]:
-            extras = project["optional-dependencies"]
-            needed = [*project["dependencies"], *extras["registry"], *extras["tables"]]
-            lowest = tuple(_lowest([each for each in needed if not each.startswith("klamm[")]))
-            tools = (f"{package}==1.62.3" for package in GRPC_PACKAGES)
-            packages = (str(wheel), *lowest, *tools, *OF_THE_LOWEST, "httpx")  # for EXTRA_TESTS
-            yield Environment(f"Python {version}, lowest versions", python, packages, TESTS + EXTRA_TESTS)
-        else:
-            yield Environment(f"Python {version}, newest versions", python, (str(wheel), *GRPC_PACKAGES))
+def _has_wheels(version: str, wheel: Path) -> bool:
+    """Checks that `make test` would compile no package with this Python. `make cluster-up` installs a part of them."""
+    command = [UV, "--quiet", "pip", "compile", "--python", sys.executable, "--python-version", version, "-"]
+    # The versions are chosen first. If it may take only wheels, uv chooses older ones than users get.
+    pins = subprocess.check_output(command, input=f"{wheel}[test]", text=True, env=ENVIRONMENT)
+    check = subprocess.run(
+        [*command, *ONLY_WHEELS], input=pins, capture_output=True, text=True, check=False, env=ENVIRONMENT
+    )
+    print(f"Python {version}, wheels: {check.stderr if check.returncode else 'none is missing'}")
+    return check.returncode == 0
+
+
+def _lowest_environment(version: str, python: Path, project: dict[str, Any], wheel: Path) -> Environment:
+    extras = project["optional-dependencies"]
+    needed = [*project["dependencies"], *extras["registry"], *extras["tables"]]
+    lowest = _lowest([requirement for requirement in needed if not requirement.startswith("klamm[")])
+    tools = (f"{package}==1.62.3" for package in GRPC_PACKAGES)
+    packages = (str(wheel), *lowest, *tools, *OF_THE_LOWEST, "httpx")  # for EXTRA_TESTS
+    return Environment(f"Python {version}, lowest versions", python, packages, TESTS + EXTRA_TESTS)
 
 
 def _lowest(requirements: Sequence[str]) -> Iterator[str]:
@@ -127,6 +151,27 @@ def find_python(version: str) -> Path | None:
         if found and subprocess.run([found, "-c", ""], capture_output=True, check=False).returncode == 0:
             return Path(found)
     return None
+
+
+def _install_python(version: str, folder: Path) -> Path | None:
+    """Installs a Python from conda-forge and returns its program, or returns None if there is no micromamba."""
+    if shutil.which("micromamba") is None:
+        return None
+    options = ["--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
+    subprocess.run(["micromamba", "create", *options, "--prefix", folder, f"python={version}"], check=True)
+    return folder / "bin" / "python"
+
+
+def _make_test(version: str, python: Path, folder: Path) -> bool:
+    """Runs `make test` in a new environment without a compiler. It has one worker, since other tests run beside it."""
+    command = ["make", "--silent", "test", f"PYTHON={python}", f"VENV={folder}", "TEST_WORKERS=1"]
+    variables = ENVIRONMENT | {"CC": "false", "CXX": "false"}
+    tests = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True, check=False)
+    if tests.returncode:
+        print(tests.stdout, tests.stderr, sep="\n")
+    summary = tests.stdout.rstrip().rpartition("\n")[2].strip("= ")
+    print(f"Python {version}, make test: {summary}")
+    return tests.returncode == 0
 
 
 def _test(folder: Path, environment: Environment) -> bool:

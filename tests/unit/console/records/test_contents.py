@@ -13,6 +13,7 @@ from pathlib import Path
 from threading import Thread
 from typing import Any, ClassVar
 
+import fastavro
 import pytest
 from google.protobuf import descriptor_pb2, timestamp_pb2
 from klamm.client import ConsumerRecord
@@ -117,7 +118,6 @@ def show(settings: ConsoleSettings, *records: ConsumerRecord) -> list[ShownRecor
 
 def framed(number: int, schema: Any, value: Any) -> bytes:
     """As the serializers of a registry write it."""
-    fastavro = pytest.importorskip("fastavro")
     data = BytesIO()
     fastavro.schemaless_writer(data, schema, value)
     return b"\0" + number.to_bytes(4) + data.getvalue()

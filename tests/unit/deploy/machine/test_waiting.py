@@ -11,7 +11,9 @@ from itertools import count
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
+import freezegun
 import pytest
+import time_machine
 from klamm.deploy.machine.errors import WaitTimeoutError
 from klamm.deploy.machine.polling import monotonic
 from klamm.deploy.machine.waiting import eventually, wait_until
@@ -34,10 +36,9 @@ all_waits = pytest.mark.parametrize("wait", [wait_until, in_a_task, eventually, 
 
 @pytest.fixture(params=["freezegun", "time_machine"])
 def stop_time(request: pytest.FixtureRequest) -> Callable[[], contextlib.AbstractContextManager[Any]]:
-    module = pytest.importorskip(request.param)
     if request.param == "freezegun":
-        return partial(module.freeze_time, "2020-01-01")
-    return partial(module.travel, 1_577_836_800, tick=False)
+        return partial(freezegun.freeze_time, "2020-01-01")
+    return partial(time_machine.travel, 1_577_836_800, tick=False)
 
 
 @both

@@ -34,7 +34,6 @@ CertificateAuthority.create("later", {now_s})
 )
 def test_the_first_certificate_of_a_process_in_frozen_time(first_use: str) -> None:
     """In a new process, since cryptography looks up the class `datetime` only once."""
-    pytest.importorskip("freezegun")
     program = PROGRAM.format(first_use=first_use, now_s=NOW_S)
     certificate = CertificateAuthority.create("Test CA", NOW_S).certificate
     ended = subprocess.run([sys.executable, "-P", "-c", program], input=certificate, capture_output=True, check=False)
