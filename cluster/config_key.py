@@ -1,4 +1,4 @@
-"""One configuration key, and the parsers for its values. Pure.
+"""One configuration key of a topic, a group or the cluster, and the types that its value can have. Pure.
 
 The messages appear in the controllers' decisions. Changing one needs a new metadata.version (features.py).
 """
@@ -8,15 +8,27 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Generic, TypeVar
+
+from .settings.node_config import parse_bool, parse_int
 
 _INT_MAX: Final = 2**31 - 1
 LONG_MAX: Final = 2**63 - 1
-_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
+_VALUE_LENGTH_MAX: Final = 1_000
 _DECIMAL: Final = re.compile(r"[0-9]{0,20}(\.[0-9]{0,20})?([eE][+-]?[0-9]{1,3})?", re.ASCII)
 _REPLICA: Final = re.compile(r"[0-9]{1,9}:[0-9]{1,9}", re.ASCII)
 
 ConfigValue = int | float | bool | str
+Value = TypeVar("Value", bound=ConfigValue)
+
+
+@dataclass(frozen=True, slots=True)
+class ValueType(Generic[Value]):
+    """The values that a key accepts. The fields become `type`, `parse` and `length_max` of its `ConfigKey`."""
+
+    name: str
+    parse: Callable[[str], Value]
+    length_max: int = _VALUE_LENGTH_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +41,7 @@ class ConfigKey:
     default: str | None  # as text; None: it depends on other values, see documentation
     documentation: str
     broker_synonym: str  # the key of the cluster-wide default; "" if there is none, or this key is one itself
-    length_max: int = 1_000  # of the value, in characters
+    length_max: int  # of the value, in characters
 
     def check(self, value: str) -> str | None:
         """Returns a message for the user if the value is not valid, otherwise None."""
@@ -51,58 +63,67 @@ class ConfigKey:
         return text_of(understood)
 
 
+def config_key(
+    name: str, value_type: ValueType[Value], *, default: Value | None, broker_name: str = "", doc: str
+) -> ConfigKey:
+    """Returns the key for a setting.
+
+    :param default: None if it depends on other values, which `doc` must then explain
+    :param broker_name: the setting of brokers that overrides the default, if there is one
+    :param doc: the description for DescribeConfigs and the documentation, in Markdown
+    """
+    return ConfigKey(
+        name=name,
+        type=value_type.name,
+        parse=value_type.parse,
+        default=None if default is None else text_of(default),
+        documentation=doc,
+        broker_synonym=broker_name,
+        length_max=value_type.length_max,
+    )
+
+
 def text_of(value: ConfigValue) -> str:
     """Returns a typed value as text."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def integer(low: int, high: int) -> Callable[[str], ConfigValue]:
-    """Returns a parser for whole numbers from `low` to `high`."""
-
-    def parse(text: str) -> int:
-        if not _INTEGER.fullmatch(text.strip()):
-            raise ValueError(f"must be a whole number of at least {low}")
-        number = int(text)
-        if not low <= number <= high:
-            raise ValueError(f"must be at least {low}" if number < low else f"must be at most {high}")
-        return number
-
-    return parse
+def integer(*, minimum: int, maximum: int = _INT_MAX) -> ValueType[int]:
+    """Returns Kafka's type "int", of 32 bits, with these limits."""
+    return ValueType("int", parse_int(minimum=minimum, maximum=maximum))
 
 
-def boolean(text: str) -> bool:
-    word = text.strip().lower()
-    if word not in ("true", "false"):
-        raise ValueError("must be true or false")
-    return word == "true"
+def long(*, minimum: int) -> ValueType[int]:
+    """Returns Kafka's type "long", of 64 bits, with this lower limit."""
+    return ValueType("long", parse_int(minimum=minimum, maximum=LONG_MAX))
 
 
-def topic_id(text: str) -> str:
+def choice(*allowed: str) -> ValueType[str]:
+    """Returns a type that accepts one of these words."""
+
+    def parse(text: str) -> str:
+        word = text.strip()
+        if word not in allowed:
+            raise ValueError(f"must be {' or '.join(allowed)}")
+        return word
+
+    return ValueType("string", parse)
+
+
+def _parse_topic_id(text: str) -> str:
     """Reads a UUID, or nothing."""
     if not re.fullmatch("([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?", text):
         raise ValueError("must be the id of a topic, such as 123e4567-e89b-42d3-a456-426614174000")
     return text
 
 
-def printable(text: str) -> str:
+def _parse_printable(text: str) -> str:
     if not text.isprintable():
         raise ValueError("must be printable text")
     return text
 
 
-def choice(*allowed: str, hint: str = "") -> Callable[[str], ConfigValue]:
-    """Returns a parser that accepts one of these words."""
-
-    def parse(text: str) -> str:
-        word = text.strip()
-        if word not in allowed:
-            raise ValueError(f"must be {' or '.join(allowed)}{hint}")
-        return word
-
-    return parse
-
-
-def cleanup_policy(text: str) -> str:
+def _parse_cleanup_policy(text: str) -> str:
     """Reads a list of policies, and returns them sorted and without duplicates."""
     words = [word.strip() for word in text.split(",")] if text.strip() else []
     if not all(word in ("compact", "delete") for word in words):
@@ -110,7 +131,7 @@ def cleanup_policy(text: str) -> str:
     return ",".join(sorted(set(words)))
 
 
-def ratio(text: str) -> float:
+def _parse_ratio(text: str) -> float:
     word = text.strip()
     try:
         number = float(word) if _DECIMAL.fullmatch(word) else -1.0
@@ -121,7 +142,7 @@ def ratio(text: str) -> float:
     return number
 
 
-def throttled_replicas(text: str) -> str:
+def _parse_throttled_replicas(text: str) -> str:
     """Reads `*` or a list like `0:1,1:2`: the partition and the broker of each replica (KIP-73)."""
     words = [word.strip() for word in text.split(",")] if text.strip() else []
     if words != ["*"] and not all(_REPLICA.fullmatch(word) for word in words):
@@ -129,8 +150,10 @@ def throttled_replicas(text: str) -> str:
     return ",".join(words)
 
 
-def number_key(
-    name: str, kind: str, low: int, default: int | None, synonym: str, documentation: str, high: int | None = None
-) -> ConfigKey:
-    top = high if high is not None else (_INT_MAX if kind == "int" else LONG_MAX)
-    return ConfigKey(name, kind, integer(low, top), None if default is None else str(default), documentation, synonym)
+BOOLEAN: Final = ValueType("boolean", parse_bool)
+CLEANUP_POLICY: Final = ValueType("list", _parse_cleanup_policy)
+PRINTABLE_TEXT: Final = ValueType("string", _parse_printable)
+RATIO: Final = ValueType("double", _parse_ratio)
+TOPIC_ID: Final = ValueType("string", _parse_topic_id)
+THROTTLED_REPLICAS: Final = ValueType("list", _parse_throttled_replicas, length_max=300_000)
+"""The length is enough for three replicas of each partition: tools list every one that moves."""

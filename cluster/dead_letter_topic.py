@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from .group_settings import DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX, GroupSettings
 from .image import MetadataImage
-from .topic_config import DEAD_LETTER_ENABLE, topic_name_error
+from .topic_config import DEAD_LETTER_ENABLE
+from .topic_names import topic_name_error
 
 
 def dead_letter_problem(settings: GroupSettings, image: MetadataImage) -> str | None:

@@ -14,7 +14,8 @@ from ..proto.delays import BINDING, LADDER_SUFFIX, REQUIRED_SETTINGS, SUFFIXES, 
 from ..proto.errors import InvalidTopicError
 from ..proto.identifiers import TopicId
 from .image import MetadataImage, TopicImage
-from .topic_config import TopicConfig, is_internal_topic
+from .topic_config import TopicConfig
+from .topic_names import is_internal_topic
 
 
 class Route(NamedTuple):

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from .config_key import ConfigKey
+from .config_key import ConfigKey, ValueType, config_key
 
 DYNAMIC_KEYS_MAX: Final = 500
 """The limit for one broker, or for the cluster. Listeners can have any name, so there are endless valid keys."""
@@ -96,4 +96,4 @@ def scope_error(name: str, *, of_cluster: bool) -> str | None:
 
 def dynamic_key(name: str) -> ConfigKey:
     """Returns a dynamic key as the controllers know it: it takes any text."""
-    return ConfigKey(name, "string", str, None, "", "", _VALUE_LENGTH_MAX)
+    return config_key(name, ValueType("string", str, _VALUE_LENGTH_MAX), default=None, doc="")

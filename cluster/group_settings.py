@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from dataclasses import dataclass, field, fields
+from typing import Any, Final, NamedTuple, cast
 
-from .config_key import ConfigKey, boolean, choice, number_key, text_of
+from .config_key import BOOLEAN, ConfigKey, Value, ValueType, choice, config_key, integer, long, text_of
 
 GROUPS_WITH_SETTINGS_MAX: Final = 20_000
 """Settings outlive their group, and every node keeps all of them in memory."""
@@ -96,218 +96,238 @@ def _dead_letter_topic(text: str) -> str:
     return text.strip()
 
 
-def _number(name: str, low: int, default: int, documentation: str, kind: str = "int") -> ConfigKey:
-    return number_key(name, kind, low, default, f"group.{name}", documentation)
+class _Declaration(NamedTuple):
+    """The key of a field, with the further arguments of `_group_setting`."""
+
+    key: ConfigKey
+    lowest: Limit | None
+    highest: Limit | None
+    is_internal: bool
+    is_klamm_only: bool
 
 
-def _of_each_protocol(protocol: str) -> tuple[ConfigKey, ...]:
-    return (
-        _number(
-            f"{protocol}.session.timeout.ms",
-            1,
-            45_000,
-            f"A member of a {protocol} group that sends no heartbeat for this long is removed.",
-        ),
-        _number(
-            f"{protocol}.heartbeat.interval.ms", 1, 5_000, f"How often members of a {protocol} group send heartbeats."
-        ),
-        _number(
-            f"{protocol}.assignment.interval.ms",
-            0,
-            0,
-            f"The shortest time between two assignments of a {protocol} group.",
-        ),
-        ConfigKey(
-            f"{protocol}.assignor.offload.enable",
-            "boolean",
-            boolean,
-            "true",
-            "Tunes Kafka's threads, and has no effect.",
-            f"group.{protocol}.assignor.offload.enable",
-        ),
+def _group_setting(
+    name: str,
+    value_type: ValueType[Value],
+    *,
+    default: Value | None,
+    has_broker_default: bool = True,
+    lowest: Limit | None = None,
+    highest: Limit | None = None,
+    is_internal: bool = False,
+    is_klamm_only: bool = False,
+    doc: str,
+) -> Value:
+    """Declares a field of `GroupSettings` together with its key. The field must be `name` with underscores for dots.
+
+    :param has_broker_default: whether the brokers' setting `group.<name>` overrides the default
+    :param lowest: the brokers' setting for the lowest value that a group may have
+    :param highest: the brokers' setting for the highest value that a group may have
+    :param is_internal: whether it is described only for groups that have set it
+    :param is_klamm_only: whether Kafka lacks it
+    """
+    broker_name = f"group.{name}" if has_broker_default else ""
+    key = config_key(name, value_type, default=default, broker_name=broker_name, doc=doc)
+    declaration = _Declaration(key, lowest, highest, is_internal, is_klamm_only)
+    return cast(Value, field(metadata={"declaration": declaration}))
+
+
+def _session_timeout(protocol: str) -> int:
+    return _group_setting(
+        f"{protocol}.session.timeout.ms",
+        integer(minimum=1),
+        default=45_000,
+        lowest=Limit(f"group.{protocol}.min.session.timeout.ms", 45_000),
+        highest=Limit(f"group.{protocol}.max.session.timeout.ms", 60_000),
+        doc=f"A member of a {protocol} group that sends no heartbeat for this long is removed.",
     )
 
 
-_OF_KLAMM: Final = (
-    number_key(
-        "share.retry.backoff.ms",
-        "int",
-        0,
-        0,
-        "group.share.retry.backoff.ms",
-        "The pause before a share group delivers a record for the second time. It doubles with each further attempt. "
-        "Each pause is up to a fifth shorter, so that records that failed together do not return together.",
-        7 * _DAY_MS,
-    ),
-    number_key(
-        "share.retry.backoff.max.ms",
-        "int",
-        0,
-        300_000,
-        "group.share.retry.backoff.max.ms",
-        "The longest pause before a share group delivers a record again.",
-        7 * _DAY_MS,
-    ),
-    ConfigKey(
-        "share.acquire.mode",
-        "string",
-        choice("batch_optimized", "record_limit"),
-        "batch_optimized",
-        "With `record_limit`, no member of a share group gets more records than it asks for. With `batch_optimized`, "
-        "its client decides whether it takes whole batches.",
-        "group.share.acquire.mode",
-    ),
-)
-KLAMM_GROUP_KEYS: Final = frozenset(key.name for key in _OF_KLAMM)
-"""Kafka lacks these, and controllers know them only from the level of share groups on."""
-
-_DEFINITIONS: Final = (
-    *_OF_KLAMM,
-    *(key for protocol in _PROTOCOLS for key in _of_each_protocol(protocol)),
-    _number("share.record.lock.duration.ms", 1_000, 30_000, "How long a member of a share group may hold a record."),
-    _number("share.delivery.count.limit", 1, 5, "The most times that a share group delivers one record."),
-    _number("share.partition.max.record.locks", 100, 2_000, "How many records of a partition a share group may hold."),
-    ConfigKey(
-        "share.auto.offset.reset",
-        "string",
-        _offset_reset,
-        "latest",
-        "Where a share group begins to read a partition: `latest`, `earliest`, or an age, as in `by_duration:PT1H`.",
-        "",
-    ),
-    ConfigKey(
-        "share.isolation.level",
-        "string",
-        choice("read_committed", "read_uncommitted"),
-        "read_uncommitted",
-        "Whether a share group reads only committed records of transactions (`read_committed`), or all.",
-        "",
-    ),
-    ConfigKey(
-        "share.renew.acknowledge.enable",
-        "boolean",
-        boolean,
-        "true",
-        "Whether members of a share group may extend the time for which they hold a record.",
-        "",
-    ),
-    ConfigKey(
-        DEAD_LETTER_TOPIC,
-        "string",
-        _dead_letter_topic,
-        "",
-        "The topic for records that a share group rejects or cannot deliver. If it is empty, there is none.",
-        "",
-    ),
-    ConfigKey(
-        DEAD_LETTER_COPY,
-        "boolean",
-        boolean,
-        "false",
-        "Whether dead letters have the key, value and headers of their records, and not only their offsets.",
-        "",
-    ),
-    _number("streams.num.standby.replicas", 0, 0, "The number of standby copies of each task of a streams group."),
-    _number("streams.initial.rebalance.delay.ms", 0, 0, "How long an empty streams group waits for more members."),
-    _number("streams.task.offset.interval.ms", 1, 60_000, "How often members report the offsets of their tasks."),
-    _number("streams.num.warmup.replicas", 0, 2, "How many tasks may restore their state at another member at once."),
-    _number("streams.acceptable.recovery.lag", 0, 10_000, "A task with at most this lag counts as restored.", "long"),
-    ConfigKey(
-        "streams.rack.aware.assignment.tags",
-        "list",
-        _tags,
-        "",
-        "Client tags. A streams group spreads the copies of a task over clients with different values for them.",
-        "group.streams.rack.aware.assignment.tags",
-    ),
-    ConfigKey(
-        _STREAMS_ASSIGNOR,
-        "string",
-        str.strip,
-        None,
-        f"The assignor of a streams group. Default: the first one in {_STREAMS_ASSIGNORS}.",
-        "",
-    ),
-)
-
-GROUP_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
-    key.name: key for key in sorted(_DEFINITIONS, key=lambda key: key.name)
-}
-
-INTERNAL_GROUP_KEYS: Final = frozenset(
-    {
-        *(f"{protocol}.assignor.offload.enable" for protocol in _PROTOCOLS),
-        "streams.acceptable.recovery.lag",
-        "streams.num.warmup.replicas",
-        "streams.task.offset.interval.ms",
-    }
-)
-"""Kafka accepts these, and describes them only where they are set."""
+def _heartbeat_interval(protocol: str) -> int:
+    return _group_setting(
+        f"{protocol}.heartbeat.interval.ms",
+        integer(minimum=1),
+        default=5_000,
+        lowest=Limit(f"group.{protocol}.min.heartbeat.interval.ms", 5_000),
+        highest=Limit(f"group.{protocol}.max.heartbeat.interval.ms", 15_000),
+        doc=f"How often members of a {protocol} group send heartbeats.",
+    )
 
 
-def _between(name: str, low: int, high: int) -> dict[str, tuple[Limit | None, Limit | None]]:
-    protocol, _, rest = name.partition(".")
-    return {name: (Limit(f"group.{protocol}.min.{rest}", low), Limit(f"group.{protocol}.max.{rest}", high))}
+def _assignment_interval(protocol: str) -> int:
+    return _group_setting(
+        f"{protocol}.assignment.interval.ms",
+        integer(minimum=0),
+        default=0,
+        lowest=Limit(f"group.{protocol}.min.assignment.interval.ms", 0),
+        highest=Limit(f"group.{protocol}.max.assignment.interval.ms", 15_000),
+        doc=f"The shortest time between two assignments of a {protocol} group.",
+    )
 
 
-LIMITS: Final[Mapping[str, tuple[Limit | None, Limit | None]]] = {
-    **{
-        name: limits
-        for protocol in _PROTOCOLS
-        for name, limits in (
-            _between(f"{protocol}.session.timeout.ms", 45_000, 60_000)
-            | _between(f"{protocol}.heartbeat.interval.ms", 5_000, 15_000)
-            | _between(f"{protocol}.assignment.interval.ms", 0, 15_000)
-        ).items()
-    },
-    **_between("share.record.lock.duration.ms", 5_000, _DAY_MS // 2),
-    **_between("share.delivery.count.limit", 1, 100),
-    **_between("share.partition.max.record.locks", 100, 4_000),
-    "streams.num.standby.replicas": (None, Limit("group.streams.max.standby.replicas", 2)),
-    "streams.num.warmup.replicas": (None, Limit("group.streams.max.warmup.replicas", 20)),
-    "streams.task.offset.interval.ms": (Limit("group.streams.min.task.offset.interval.ms", 15_000), None),
-}
-"""The lowest and the highest value of a setting."""
+def _assignor_offload(protocol: str) -> bool:
+    return _group_setting(
+        f"{protocol}.assignor.offload.enable",
+        BOOLEAN,
+        default=True,
+        is_internal=True,
+        doc="Tunes Kafka's threads, and has no effect.",
+    )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class GroupSettings:
     """The settings that apply to one group, resolved and typed. Lists are texts with commas."""
 
-    consumer_assignment_interval_ms: int
-    consumer_assignor_offload_enable: bool
-    consumer_heartbeat_interval_ms: int
-    consumer_session_timeout_ms: int
+    consumer_assignment_interval_ms: int = _assignment_interval("consumer")
+    consumer_assignor_offload_enable: bool = _assignor_offload("consumer")
+    consumer_heartbeat_interval_ms: int = _heartbeat_interval("consumer")
+    consumer_session_timeout_ms: int = _session_timeout("consumer")
     errors_deadletterqueue_auto_create_topics_enable: bool  # the broker's: no group has its own
-    errors_deadletterqueue_copy_record_enable: bool
+    errors_deadletterqueue_copy_record_enable: bool = _group_setting(
+        DEAD_LETTER_COPY,
+        BOOLEAN,
+        default=False,
+        has_broker_default=False,
+        doc="Whether dead letters have the key, value and headers of their records, and not only their offsets.",
+    )
     errors_deadletterqueue_copy_record_enable_author: Author
-    errors_deadletterqueue_topic_name: str
+    errors_deadletterqueue_topic_name: str = _group_setting(
+        DEAD_LETTER_TOPIC,
+        ValueType("string", _dead_letter_topic),
+        default="",
+        has_broker_default=False,
+        doc="The topic for records that a share group rejects or cannot deliver. If it is empty, there is none.",
+    )
     errors_deadletterqueue_topic_name_author: Author
-    errors_deadletterqueue_topic_name_prefix: str  # the broker's, too
-    share_acquire_mode: str
-    share_assignment_interval_ms: int
-    share_assignor_offload_enable: bool
-    share_auto_offset_reset: str
-    share_delivery_count_limit: int
-    share_heartbeat_interval_ms: int
-    share_isolation_level: str
-    share_partition_max_record_locks: int
-    share_record_lock_duration_ms: int
-    share_renew_acknowledge_enable: bool
-    share_retry_backoff_max_ms: int  # never less than the first pause
-    share_retry_backoff_ms: int
-    share_session_timeout_ms: int
-    streams_acceptable_recovery_lag: int
-    streams_assignment_interval_ms: int
-    streams_assignor_name: str
-    streams_assignor_offload_enable: bool
-    streams_heartbeat_interval_ms: int
-    streams_initial_rebalance_delay_ms: int
-    streams_num_standby_replicas: int
-    streams_num_warmup_replicas: int
-    streams_rack_aware_assignment_tags: str
-    streams_session_timeout_ms: int
-    streams_task_offset_interval_ms: int
+    errors_deadletterqueue_topic_name_prefix: str  # the broker's: no group has its own
+    share_acquire_mode: str = _group_setting(
+        "share.acquire.mode",
+        choice("batch_optimized", "record_limit"),
+        default="batch_optimized",
+        is_klamm_only=True,
+        doc="With `record_limit`, no member of a share group gets more records than it asks for. With "
+        "`batch_optimized`, its client decides whether it takes whole batches.",
+    )
+    share_assignment_interval_ms: int = _assignment_interval("share")
+    share_assignor_offload_enable: bool = _assignor_offload("share")
+    share_auto_offset_reset: str = _group_setting(
+        "share.auto.offset.reset",
+        ValueType("string", _offset_reset),
+        default="latest",
+        has_broker_default=False,
+        doc="Where a share group begins to read a partition: `latest`, `earliest`, or an age, as in "
+        "`by_duration:PT1H`.",
+    )
+    share_delivery_count_limit: int = _group_setting(
+        "share.delivery.count.limit",
+        integer(minimum=1),
+        default=5,
+        lowest=Limit("group.share.min.delivery.count.limit", 1),
+        highest=Limit("group.share.max.delivery.count.limit", 100),
+        doc="The most times that a share group delivers one record.",
+    )
+    share_heartbeat_interval_ms: int = _heartbeat_interval("share")
+    share_isolation_level: str = _group_setting(
+        "share.isolation.level",
+        choice("read_committed", "read_uncommitted"),
+        default="read_uncommitted",
+        has_broker_default=False,
+        doc="Whether a share group reads only committed records of transactions (`read_committed`), or all.",
+    )
+    share_partition_max_record_locks: int = _group_setting(
+        "share.partition.max.record.locks",
+        integer(minimum=100),
+        default=2_000,
+        lowest=Limit("group.share.min.partition.max.record.locks", 100),
+        highest=Limit("group.share.max.partition.max.record.locks", 4_000),
+        doc="How many records of a partition a share group may hold.",
+    )
+    share_record_lock_duration_ms: int = _group_setting(
+        "share.record.lock.duration.ms",
+        integer(minimum=1_000),
+        default=30_000,
+        lowest=Limit("group.share.min.record.lock.duration.ms", 5_000),
+        highest=Limit("group.share.max.record.lock.duration.ms", _DAY_MS // 2),
+        doc="How long a member of a share group may hold a record.",
+    )
+    share_renew_acknowledge_enable: bool = _group_setting(
+        "share.renew.acknowledge.enable",
+        BOOLEAN,
+        default=True,
+        has_broker_default=False,
+        doc="Whether members of a share group may extend the time for which they hold a record.",
+    )
+    share_retry_backoff_max_ms: int = _group_setting(
+        "share.retry.backoff.max.ms",
+        integer(minimum=0, maximum=7 * _DAY_MS),
+        default=300_000,
+        is_klamm_only=True,
+        doc="The longest pause before a share group delivers a record again.",
+    )
+    """It is never less than the first pause."""
+    share_retry_backoff_ms: int = _group_setting(
+        "share.retry.backoff.ms",
+        integer(minimum=0, maximum=7 * _DAY_MS),
+        default=0,
+        is_klamm_only=True,
+        doc="The pause before a share group delivers a record for the second time. It doubles with each further "
+        "attempt. Each pause is up to a fifth shorter, so that records that failed together do not return together.",
+    )
+    share_session_timeout_ms: int = _session_timeout("share")
+    streams_acceptable_recovery_lag: int = _group_setting(
+        "streams.acceptable.recovery.lag",
+        long(minimum=0),
+        default=10_000,
+        is_internal=True,
+        doc="A task with at most this lag counts as restored.",
+    )
+    streams_assignment_interval_ms: int = _assignment_interval("streams")
+    streams_assignor_name: str = _group_setting(
+        _STREAMS_ASSIGNOR,
+        ValueType("string", str.strip),
+        default=None,
+        has_broker_default=False,
+        doc=f"The assignor of a streams group. Default: the first one in {_STREAMS_ASSIGNORS}.",
+    )
+    streams_assignor_offload_enable: bool = _assignor_offload("streams")
+    streams_heartbeat_interval_ms: int = _heartbeat_interval("streams")
+    streams_initial_rebalance_delay_ms: int = _group_setting(
+        "streams.initial.rebalance.delay.ms",
+        integer(minimum=0),
+        default=0,
+        doc="How long an empty streams group waits for more members.",
+    )
+    streams_num_standby_replicas: int = _group_setting(
+        "streams.num.standby.replicas",
+        integer(minimum=0),
+        default=0,
+        highest=Limit("group.streams.max.standby.replicas", 2),
+        doc="The number of standby copies of each task of a streams group.",
+    )
+    streams_num_warmup_replicas: int = _group_setting(
+        "streams.num.warmup.replicas",
+        integer(minimum=0),
+        default=2,
+        highest=Limit("group.streams.max.warmup.replicas", 20),
+        is_internal=True,
+        doc="How many tasks may restore their state at another member at once.",
+    )
+    streams_rack_aware_assignment_tags: str = _group_setting(
+        "streams.rack.aware.assignment.tags",
+        ValueType("list", _tags),
+        default="",
+        doc="Client tags. A streams group spreads the copies of a task over clients with different values for them.",
+    )
+    streams_session_timeout_ms: int = _session_timeout("streams")
+    streams_task_offset_interval_ms: int = _group_setting(
+        "streams.task.offset.interval.ms",
+        integer(minimum=1),
+        default=60_000,
+        lowest=Limit("group.streams.min.task.offset.interval.ms", 15_000),
+        is_internal=True,
+        doc="How often members report the offsets of their tasks.",
+    )
 
     @classmethod
     def resolve(cls, overrides: Mapping[str, str], broker: BrokerValues) -> GroupSettings:
@@ -329,6 +349,24 @@ class GroupSettings:
         """Returns the value of a key, as text."""
         return text_of(getattr(self, name.replace(".", "_")))
 
+
+_DECLARATIONS: Final[list[_Declaration]] = [
+    declared.metadata["declaration"] for declared in fields(GroupSettings) if "declaration" in declared.metadata
+]
+GROUP_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {setting.key.name: setting.key for setting in _DECLARATIONS}
+
+KLAMM_GROUP_KEYS: Final = frozenset(setting.key.name for setting in _DECLARATIONS if setting.is_klamm_only)
+"""Kafka lacks these, and controllers know them only from the level of share groups on."""
+
+INTERNAL_GROUP_KEYS: Final = frozenset(setting.key.name for setting in _DECLARATIONS if setting.is_internal)
+"""Kafka accepts these, and describes them only where they are set."""
+
+LIMITS: Final[Mapping[str, tuple[Limit | None, Limit | None]]] = {
+    setting.key.name: (setting.lowest, setting.highest)
+    for setting in _DECLARATIONS
+    if setting.lowest or setting.highest
+}
+"""The lowest and the highest value of a setting."""
 
 _SESSIONS_AND_HEARTBEATS: Final = tuple(
     (f"{protocol}.session.timeout.ms", f"{protocol}.heartbeat.interval.ms") for protocol in _PROTOCOLS

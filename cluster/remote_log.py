@@ -12,7 +12,8 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from ..proto.bucket_pb2 import RemoteLogRecord
-from .topic_config import REMOTE_STORAGE_ENABLE, TopicConfig, is_internal_topic
+from .topic_config import REMOTE_STORAGE_ENABLE, TopicConfig
+from .topic_names import is_internal_topic
 
 SYSTEM_ENABLE: Final = "remote.log.storage.system.enable"
 NO_REMOTE_LOG: Final = RemoteLogRecord()

@@ -5,43 +5,43 @@ The keys are Kafka's; those that have no effect in Klamm are in `topic_tuning.py
 (Kafka's `log.*` names) that sets the cluster-wide default. A value comes from the first of these that has one: the
 topic, the cluster-wide dynamic default, the broker's own file, the default here.
 
-The messages for invalid names and values are part of the controllers' decisions. Changing one needs a new
+The messages for invalid keys and values are part of the controllers' decisions. Changing one needs a new
 metadata.version (features.py).
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields, replace
 from difflib import get_close_matches
 from functools import lru_cache
-from typing import Final
+from typing import Final, cast
 
 from ..proto.copies import COPY_OF
 from ..proto.delays import BINDING
-from ..proto.errors import ErrorCode
-from ..proto.identifiers import MAX_TOPIC_NAME_LENGTH, RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
+from ..proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
 from ..proto.records.compression import DECOMPRESSED_BYTES_MAX
 from .config_key import (
+    BOOLEAN,
+    CLEANUP_POLICY,
     LONG_MAX,
+    PRINTABLE_TEXT,
+    RATIO,
+    THROTTLED_REPLICAS,
+    TOPIC_ID,
     ConfigKey,
     ConfigValue,
-    boolean,
+    Value,
+    ValueType,
     choice,
-    cleanup_policy,
-    number_key,
-    printable,
-    ratio,
-    throttled_replicas,
-    topic_id,
+    config_key,
+    integer,
+    long,
 )
 from .topic_tuning import TUNING_KEYS, WITHOUT_EFFECT
 
 PARTITIONS_PER_TOPIC_MAX: Final = 10_000
 PARTITIONS_TOTAL_MAX: Final = 200_000
-THROTTLED_REPLICAS_LENGTH_MAX: Final = 300_000
-"""Enough for three replicas of each partition: tools list every one that moves."""
 NO_DECOMPRESSED_LIMIT: Final = 2**31 - 9
 """Kafka's default of max.decompressed.message.bytes: the size of Java's largest array."""
 DEAD_LETTER_ENABLE: Final = "errors.deadletterqueue.group.enable"
@@ -50,419 +50,277 @@ SEGMENT_BYTES: Final = 2**30
 _AS_RETENTION: Final = -2
 _DEFAULT_REPLICATION_FACTOR_MAX: Final = 3
 
-_TOPIC_NAME: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 
-_DEFINITIONS: Final = (
-    ConfigKey(
-        "cleanup.policy",
-        "list",
-        cleanup_policy,
-        "delete",
-        "What happens to old segments. `delete` removes them by retention time and size; `compact` keeps the last "
-        "record of each key; `compact,delete` does both. If it is empty, everything is kept.",
-        "log.cleanup.policy",
-    ),
-    ConfigKey(
-        "compression.type",
-        "string",
-        choice("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
-        "producer",
-        "How record batches are compressed on disk. `producer` keeps the compression that the producer chose; "
-        "otherwise the leader compresses all batches with the given codec.",
-        "compression.type",
-    ),
-    ConfigKey(
-        BINDING,
-        "string",
-        topic_id,
-        "",
-        "Makes a topic `T.delayed` or `T.ladder` keep the delayed records of the topic T, whose id this is. "
-        "`klamm queues setup` sets it. It needs Write on T, and cannot be removed.",
-        "",
-    ),
-    number_key(
-        "delete.retention.ms",
-        "long",
-        0,
-        86_400_000,
-        "log.cleaner.delete.retention.ms",
-        "How long compaction keeps a record without a value (a tombstone), counted from the first time it is "
-        "compacted. A consumer that reads the topic from the start must finish within this time to see every deletion.",
-    ),
-    ConfigKey(
-        DEAD_LETTER_ENABLE,
-        "boolean",
-        boolean,
-        "false",
-        "Whether share groups may use the topic as their dead-letter topic.",
-        "",
-    ),
-    number_key(
-        "file.delete.delay.ms",
-        "long",
-        0,
-        60_000,
-        "log.segment.delete.delay.ms",
-        "How long a segment file stays on disk after it was deleted from the log.",
-    ),
-    number_key(
-        "flush.messages",
-        "long",
-        1,
-        LONG_MAX,
-        "log.flush.interval.messages",
-        "Flush the log to disk (fsync) after this many new records. By default there is no limit: the operating system "
-        "decides when to write, and replication protects the records.",
-    ),
-    number_key(
-        "flush.ms",
-        "long",
-        0,
-        LONG_MAX,
-        "log.flush.interval.ms",
-        "Flush the log to disk (fsync) when a record has waited for this long. By default there is no limit: the "
-        "operating system decides when to write, and replication protects the records.",
-    ),
-    ConfigKey(
-        "follower.replication.throttled.replicas",
-        "list",
-        throttled_replicas,
-        "",
-        "The replicas to which follower.replication.throttled.rate applies while they are not in sync: `*` for all, or "
-        "a list of partition and broker, such as `0:1,1:2`.",
-        "",
-        THROTTLED_REPLICAS_LENGTH_MAX,
-    ),
-    number_key(
-        "index.interval.bytes",
-        "int",
-        0,
-        4096,
-        "log.index.interval.bytes",
-        "The number of bytes of log between two entries of the offset index.",
-    ),
-    ConfigKey(
-        COPY_OF,
-        "string",
-        printable,
-        "",
-        "Makes the topic a read-only copy of the source that this names, without retention. `klamm migrate copy` sets "
-        "it when it creates a topic, and `klamm restore` while it fills one. Otherwise it can only be removed, as "
-        "`klamm migrate promote` does.",
-        "",
-    ),
-    ConfigKey(
-        "leader.replication.throttled.replicas",
-        "list",
-        throttled_replicas,
-        "",
-        "The leaders to which leader.replication.throttled.rate applies when they send to replicas that are not in "
-        "sync: `*` for all, or a list of partition and broker, such as `0:1,1:2`.",
-        "",
-        THROTTLED_REPLICAS_LENGTH_MAX,
-    ),
-    number_key(
-        "local.retention.bytes",
-        "long",
-        _AS_RETENTION,
-        _AS_RETENTION,
-        "log.local.retention.bytes",
-        "In a tiered topic, the size of a partition above which the disks drop segments that the bucket has. -2 means "
-        "the same as retention.bytes, and -1 no limit.",
-    ),
-    number_key(
-        "local.retention.ms",
-        "long",
-        _AS_RETENTION,
-        _AS_RETENTION,
-        "log.local.retention.ms",
-        "In a tiered topic, how long the disks keep records that the bucket has. -2 means the same as retention.ms, "
-        "and -1 no limit.",
-    ),
-    number_key(
-        "max.compaction.lag.ms",
-        "long",
-        1,
-        LONG_MAX,
-        "log.cleaner.max.compaction.lag.ms",
-        "The longest time that a record waits for compaction, even if min.cleanable.dirty.ratio is not reached.",
-    ),
-    number_key(
-        "max.decompressed.message.bytes",
-        "int",
-        1,
-        NO_DECOMPRESSED_LIMIT,
-        "max.decompressed.message.bytes",
-        "The largest record that the topic accepts in a compressed batch, measured without the compression. Records "
-        "that are stored already are not affected.",
-    ),
-    number_key(
-        "max.message.bytes",
-        "int",
-        0,
-        1024 * 1024 + 12,
-        "message.max.bytes",
-        "The largest record batch (after compression) that the topic accepts. Values above 128 MiB count as 128 MiB.",
-    ),
-    number_key(
-        "message.timestamp.after.max.ms",
-        "long",
-        0,
-        3_600_000,  # Kafka's since 4.0 (KIP-1030): a date from the far future would hold retention up
-        "log.message.timestamp.after.max.ms",
-        "How far a record's timestamp may be ahead of the broker's clock. Records beyond that are refused. It does not "
-        "apply with message.timestamp.type=LogAppendTime.",
-    ),
-    number_key(
-        "message.timestamp.before.max.ms",
-        "long",
-        0,
-        LONG_MAX,
-        "log.message.timestamp.before.max.ms",
-        "How far a record's timestamp may be behind the broker's clock. Records beyond that are refused. It does not "
-        "apply with message.timestamp.type=LogAppendTime.",
-    ),
-    ConfigKey(
-        "message.timestamp.type",
-        "string",
-        choice("CreateTime", "LogAppendTime"),
-        "CreateTime",
-        "What a record's timestamp means: the time at which the producer created it (`CreateTime`), or the time at "
-        "which the broker appended it (`LogAppendTime`).",
-        "log.message.timestamp.type",
-    ),
-    ConfigKey(
-        "min.cleanable.dirty.ratio",
-        "double",
-        ratio,
-        "0.5",
-        "The share of a log, from 0 to 1, that must be new since the last compaction before the log is compacted "
-        "again.",
-        "log.cleaner.min.cleanable.ratio",
-    ),
-    number_key(
-        "min.compaction.lag.ms",
-        "long",
-        0,
-        0,
-        "log.cleaner.min.compaction.lag.ms",
-        "The shortest time that a record stays in the log before it may be compacted.",
-    ),
-    number_key(
-        "min.insync.replicas",
-        "int",
-        1,
-        None,
-        "min.insync.replicas",
-        "How many replicas must be in sync for a write with acks=all to succeed, and for new records to become visible "
-        "to consumers. Default: 2 if the replication factor is 3 or more, otherwise 1.",
-    ),
-    number_key(
-        "remote.copy.lag.bytes",
-        "long",
-        -1,
-        -1,
-        "log.remote.copy.lag.bytes",
-        "Ends the wait of remote.copy.lag.ms early, when this many bytes are waiting. -1 means the local retention.",
-    ),
-    number_key(
-        "remote.copy.lag.ms",
-        "long",
-        -1,
-        0,
-        "log.remote.copy.lag.ms",
-        "How long the records of a tiered topic wait for their upload. -1 means the local retention.",
-    ),
-    ConfigKey(
-        "remote.log.copy.disable",
-        "boolean",
-        boolean,
-        "false",
-        "Whether new records stay out of the bucket. A tiered topic keeps the history that it has there.",
-        "",
-    ),
-    ConfigKey(
-        "remote.log.delete.on.disable",
-        "boolean",
-        boolean,
-        "false",
-        "Whether remote.storage.enable may be turned off, which deletes the records that only the bucket has.",
-        "",
-    ),
-    ConfigKey(
-        REMOTE_STORAGE_ENABLE,
-        "boolean",
-        boolean,
-        "false",
-        "Whether the topic is tiered: its disks keep only the local retention, and older records are read from the "
-        "bucket. The brokers need remote.log.storage.url.",
-        "",
-    ),
-    number_key(
-        "retention.bytes",
-        "long",
-        -1,
-        -1,
-        "log.retention.bytes",
-        "The size of a partition above which its oldest segments are deleted; -1 means no limit.",
-    ),
-    number_key(
-        "retention.ms",
-        "long",
-        -1,
-        7 * 24 * 3600 * 1000,
-        "log.retention.ms",
-        "How long records are kept before their segment is deleted; -1 means no limit.",
-    ),
-    number_key(
-        "segment.bytes",
-        "int",
-        14,
-        SEGMENT_BYTES,
-        "log.segment.bytes",
-        "The largest size of a segment file. Retention and compaction work on whole segments. With the default, a "
-        "tiered topic has segments of 64 MiB.",
-    ),
-    number_key(
-        "segment.index.bytes",
-        "int",
-        8,
-        10 * 1024 * 1024,
-        "log.index.size.max.bytes",
-        "The largest size of a segment's offset index. When the index is full, a new segment starts.",
-    ),
-    number_key(
-        "segment.ms",
-        "long",
-        1,
-        7 * 24 * 3600 * 1000,
-        "log.roll.ms",
-        "The time after which a new segment starts even if the current one is not full, so that retention can delete "
-        "or compact old records.",
-    ),
-    ConfigKey(
-        "unclean.leader.election.enable",
-        "boolean",
-        boolean,
-        "false",
-        "Whether a replica that is not in sync may become leader when no in-sync one is left. Acknowledged records can "
-        "be lost.",
-        "unclean.leader.election.enable",
-    ),
-)
-
-TOPIC_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {key.name: key for key in (*_DEFINITIONS, *TUNING_KEYS)}
-
-CLUSTER_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
-    **{
-        key.broker_synonym: ConfigKey(
-            key.broker_synonym,
-            key.type,
-            key.parse,
-            key.default,
-            f"The default of {key.name} for all topics. {key.documentation}",
-            "",
-        )
-        for key in TOPIC_CONFIG_KEYS.values()
-        if key.broker_synonym
-    },
-    "num.partitions": number_key(
-        "num.partitions",
-        "int",
-        1,
-        1,
-        "",
-        "The number of partitions of a new topic that does not specify it.",
-        PARTITIONS_PER_TOPIC_MAX,
-    ),
-    "default.replication.factor": number_key(
-        "default.replication.factor",
-        "int",
-        1,
-        None,
-        "",
-        "The replication factor of a new topic that does not specify it. Default: 3, or the number of brokers if there "
-        "are fewer.",
-        1_000,
-    ),
-    **{
-        name: number_key(name, "long", 0, LONG_MAX, "", documentation)
-        for name, documentation in (
-            (
-                "leader.replication.throttled.rate",
-                "How many bytes per second this broker sends to replicas that are not in sync, of the partitions in "
-                "leader.replication.throttled.replicas. What it sends to in-sync replicas of these partitions counts "
-                "too, but is never delayed.",
-            ),
-            (
-                "follower.replication.throttled.rate",
-                "How many bytes per second this broker copies for its replicas in "
-                "follower.replication.throttled.replicas that are not in sync.",
-            ),
-            (
-                "replica.alter.log.dirs.io.max.bytes.per.second",
-                "How many bytes per second this broker copies from one of its log directories to another.",
-            ),
-        )
-    },
-}
-
-THROTTLE_KEYS: Final = frozenset(
-    {
-        "leader.replication.throttled.rate",
-        "follower.replication.throttled.rate",
-        "leader.replication.throttled.replicas",
-        "follower.replication.throttled.replicas",
-    }
-)
-"""Keys that controllers did not know before decision version 5."""
-
-TIERING_KEYS: Final = frozenset(name for name in TOPIC_CONFIG_KEYS if name.startswith(("local.", "remote.")))
-
-CLUSTER_ONLY_KEYS: Final = frozenset(
-    {"num.partitions", "default.replication.factor", "min.insync.replicas", "unclean.leader.election.enable"}
-)
-"""The controllers use these too, so a single broker cannot have its own value."""
+def _topic_setting(
+    name: str, value_type: ValueType[Value], *, default: Value | None, broker_name: str = "", doc: str
+) -> Value:
+    """Declares a field of `TopicConfig` together with its key. The arguments are those of `config_key`."""
+    key = config_key(name, value_type, default=default, broker_name=broker_name, doc=doc)
+    return cast(Value, field(metadata={"key": key}))
 
 
 @dataclass(frozen=True, slots=True)
 class TopicConfig:
     """A topic's settings, resolved and typed. In the two retention settings -1 means "no limit", as users write it."""
 
-    cleanup_policy: str  # "compact", "delete", "compact,delete" or ""
-    compression_type: str
-    delay_topic_id: str  # not empty in an inbox or a ladder
-    delete_retention_ms: int
-    errors_deadletterqueue_group_enable: bool
-    file_delete_delay_ms: int
-    flush_messages: int
-    flush_ms: int
-    follower_replication_throttled_replicas: str
-    index_interval_bytes: int
-    klamm_copy_of: str  # not empty in a read-only copy
-    leader_replication_throttled_replicas: str
-    local_retention_bytes: int
-    local_retention_ms: int
-    max_compaction_lag_ms: int
-    max_decompressed_message_bytes: int
-    max_message_bytes: int
-    message_timestamp_after_max_ms: int
-    message_timestamp_before_max_ms: int
-    message_timestamp_type: str
-    min_cleanable_dirty_ratio: float
-    min_compaction_lag_ms: int
-    min_insync_replicas: int | None  # None: not set anywhere; see effective_min_insync_replicas
-    remote_copy_lag_bytes: int
-    remote_copy_lag_ms: int
-    remote_log_copy_disable: bool
-    remote_log_delete_on_disable: bool
-    remote_storage_enable: bool
-    retention_bytes: int
-    retention_ms: int
-    segment_bytes: int
-    segment_index_bytes: int
-    segment_ms: int
-    unclean_leader_election_enable: bool
+    cleanup_policy: str = _topic_setting(
+        "cleanup.policy",
+        CLEANUP_POLICY,
+        default="delete",
+        broker_name="log.cleanup.policy",
+        doc="What happens to old segments. `delete` removes them by retention time and size; `compact` keeps the last "
+        "record of each key; `compact,delete` does both. If it is empty, everything is kept.",
+    )
+    """It is "compact", "delete", "compact,delete" or empty."""
+    compression_type: str = _topic_setting(
+        "compression.type",
+        choice("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
+        default="producer",
+        broker_name="compression.type",
+        doc="How record batches are compressed on disk. `producer` keeps the compression that the producer chose; "
+        "otherwise the leader compresses all batches with the given codec.",
+    )
+    delay_topic_id: str = _topic_setting(
+        BINDING,
+        TOPIC_ID,
+        default="",
+        doc="Makes a topic `T.delayed` or `T.ladder` keep the delayed records of the topic T, whose id this is. `klamm "
+        "queues setup` sets it. It needs Write on T, and cannot be removed.",
+    )
+    """It is empty unless the topic is an inbox or a ladder."""
+    delete_retention_ms: int = _topic_setting(
+        "delete.retention.ms",
+        long(minimum=0),
+        default=86_400_000,
+        broker_name="log.cleaner.delete.retention.ms",
+        doc="How long compaction keeps a record without a value (a tombstone), counted from the first time it is "
+        "compacted. A consumer that reads the topic from the start must finish within this time to see every deletion.",
+    )
+    errors_deadletterqueue_group_enable: bool = _topic_setting(
+        DEAD_LETTER_ENABLE,
+        BOOLEAN,
+        default=False,
+        doc="Whether share groups may use the topic as their dead-letter topic.",
+    )
+    file_delete_delay_ms: int = _topic_setting(
+        "file.delete.delay.ms",
+        long(minimum=0),
+        default=60_000,
+        broker_name="log.segment.delete.delay.ms",
+        doc="How long a segment file stays on disk after it was deleted from the log.",
+    )
+    flush_messages: int = _topic_setting(
+        "flush.messages",
+        long(minimum=1),
+        default=LONG_MAX,
+        broker_name="log.flush.interval.messages",
+        doc="Flush the log to disk (fsync) after this many new records. By default there is no limit: the operating "
+        "system decides when to write, and replication protects the records.",
+    )
+    flush_ms: int = _topic_setting(
+        "flush.ms",
+        long(minimum=0),
+        default=LONG_MAX,
+        broker_name="log.flush.interval.ms",
+        doc="Flush the log to disk (fsync) when a record has waited for this long. By default there is no limit: the "
+        "operating system decides when to write, and replication protects the records.",
+    )
+    follower_replication_throttled_replicas: str = _topic_setting(
+        "follower.replication.throttled.replicas",
+        THROTTLED_REPLICAS,
+        default="",
+        doc="The replicas to which follower.replication.throttled.rate applies while they are not in sync: `*` for "
+        "all, or a list of partition and broker, such as `0:1,1:2`.",
+    )
+    index_interval_bytes: int = _topic_setting(
+        "index.interval.bytes",
+        integer(minimum=0),
+        default=4096,
+        broker_name="log.index.interval.bytes",
+        doc="The number of bytes of log between two entries of the offset index.",
+    )
+    klamm_copy_of: str = _topic_setting(
+        COPY_OF,
+        PRINTABLE_TEXT,
+        default="",
+        doc="Makes the topic a read-only copy of the source that this names, without retention. `klamm migrate copy` "
+        "sets it when it creates a topic, and `klamm restore` while it fills one. Otherwise it can only be removed, as "
+        "`klamm migrate promote` does.",
+    )
+    """It is empty unless the topic is a read-only copy."""
+    leader_replication_throttled_replicas: str = _topic_setting(
+        "leader.replication.throttled.replicas",
+        THROTTLED_REPLICAS,
+        default="",
+        doc="The leaders to which leader.replication.throttled.rate applies when they send to replicas that are not in "
+        "sync: `*` for all, or a list of partition and broker, such as `0:1,1:2`.",
+    )
+    local_retention_bytes: int = _topic_setting(
+        "local.retention.bytes",
+        long(minimum=_AS_RETENTION),
+        default=_AS_RETENTION,
+        broker_name="log.local.retention.bytes",
+        doc="In a tiered topic, the size of a partition above which the disks drop segments that the bucket has. -2 "
+        "means the same as retention.bytes, and -1 no limit.",
+    )
+    local_retention_ms: int = _topic_setting(
+        "local.retention.ms",
+        long(minimum=_AS_RETENTION),
+        default=_AS_RETENTION,
+        broker_name="log.local.retention.ms",
+        doc="In a tiered topic, how long the disks keep records that the bucket has. -2 means the same as "
+        "retention.ms, and -1 no limit.",
+    )
+    max_compaction_lag_ms: int = _topic_setting(
+        "max.compaction.lag.ms",
+        long(minimum=1),
+        default=LONG_MAX,
+        broker_name="log.cleaner.max.compaction.lag.ms",
+        doc="The longest time that a record waits for compaction, even if min.cleanable.dirty.ratio is not reached.",
+    )
+    max_decompressed_message_bytes: int = _topic_setting(
+        "max.decompressed.message.bytes",
+        integer(minimum=1),
+        default=NO_DECOMPRESSED_LIMIT,
+        broker_name="max.decompressed.message.bytes",
+        doc="The largest record that the topic accepts in a compressed batch, measured without the compression. "
+        "Records that are stored already are not affected.",
+    )
+    max_message_bytes: int = _topic_setting(
+        "max.message.bytes",
+        integer(minimum=0),
+        default=1024 * 1024 + 12,
+        broker_name="message.max.bytes",
+        doc="The largest record batch (after compression) that the topic accepts. Values above 128 MiB count as 128 "
+        "MiB.",
+    )
+    message_timestamp_after_max_ms: int = _topic_setting(
+        "message.timestamp.after.max.ms",
+        long(minimum=0),
+        default=3_600_000,  # Kafka's since 4.0 (KIP-1030): a date from the far future would hold retention up
+        broker_name="log.message.timestamp.after.max.ms",
+        doc="How far a record's timestamp may be ahead of the broker's clock. Records beyond that are refused. It does "
+        "not apply with message.timestamp.type=LogAppendTime.",
+    )
+    message_timestamp_before_max_ms: int = _topic_setting(
+        "message.timestamp.before.max.ms",
+        long(minimum=0),
+        default=LONG_MAX,
+        broker_name="log.message.timestamp.before.max.ms",
+        doc="How far a record's timestamp may be behind the broker's clock. Records beyond that are refused. It does "
+        "not apply with message.timestamp.type=LogAppendTime.",
+    )
+    message_timestamp_type: str = _topic_setting(
+        "message.timestamp.type",
+        choice("CreateTime", "LogAppendTime"),
+        default="CreateTime",
+        broker_name="log.message.timestamp.type",
+        doc="What a record's timestamp means: the time at which the producer created it (`CreateTime`), or the time at "
+        "which the broker appended it (`LogAppendTime`).",
+    )
+    min_cleanable_dirty_ratio: float = _topic_setting(
+        "min.cleanable.dirty.ratio",
+        RATIO,
+        default=0.5,
+        broker_name="log.cleaner.min.cleanable.ratio",
+        doc="The share of a log, from 0 to 1, that must be new since the last compaction before the log is compacted "
+        "again.",
+    )
+    min_compaction_lag_ms: int = _topic_setting(
+        "min.compaction.lag.ms",
+        long(minimum=0),
+        default=0,
+        broker_name="log.cleaner.min.compaction.lag.ms",
+        doc="The shortest time that a record stays in the log before it may be compacted.",
+    )
+    min_insync_replicas: int | None = _topic_setting(
+        "min.insync.replicas",
+        integer(minimum=1),
+        default=None,
+        broker_name="min.insync.replicas",
+        doc="How many replicas must be in sync for a write with acks=all to succeed, and for new records to become "
+        "visible to consumers. Default: 2 if the replication factor is 3 or more, otherwise 1.",
+    )
+    """It is None if it is not set anywhere. See `effective_min_insync_replicas`."""
+    remote_copy_lag_bytes: int = _topic_setting(
+        "remote.copy.lag.bytes",
+        long(minimum=-1),
+        default=-1,
+        broker_name="log.remote.copy.lag.bytes",
+        doc="Ends the wait of remote.copy.lag.ms early, when this many bytes are waiting. -1 means the local "
+        "retention.",
+    )
+    remote_copy_lag_ms: int = _topic_setting(
+        "remote.copy.lag.ms",
+        long(minimum=-1),
+        default=0,
+        broker_name="log.remote.copy.lag.ms",
+        doc="How long the records of a tiered topic wait for their upload. -1 means the local retention.",
+    )
+    remote_log_copy_disable: bool = _topic_setting(
+        "remote.log.copy.disable",
+        BOOLEAN,
+        default=False,
+        doc="Whether new records stay out of the bucket. A tiered topic keeps the history that it has there.",
+    )
+    remote_log_delete_on_disable: bool = _topic_setting(
+        "remote.log.delete.on.disable",
+        BOOLEAN,
+        default=False,
+        doc="Whether remote.storage.enable may be turned off, which deletes the records that only the bucket has.",
+    )
+    remote_storage_enable: bool = _topic_setting(
+        REMOTE_STORAGE_ENABLE,
+        BOOLEAN,
+        default=False,
+        doc="Whether the topic is tiered: its disks keep only the local retention, and older records are read from the "
+        "bucket. The brokers need remote.log.storage.url.",
+    )
+    retention_bytes: int = _topic_setting(
+        "retention.bytes",
+        long(minimum=-1),
+        default=-1,
+        broker_name="log.retention.bytes",
+        doc="The size of a partition above which its oldest segments are deleted; -1 means no limit.",
+    )
+    retention_ms: int = _topic_setting(
+        "retention.ms",
+        long(minimum=-1),
+        default=7 * 24 * 3600 * 1000,
+        broker_name="log.retention.ms",
+        doc="How long records are kept before their segment is deleted; -1 means no limit.",
+    )
+    segment_bytes: int = _topic_setting(
+        "segment.bytes",
+        integer(minimum=14),
+        default=SEGMENT_BYTES,
+        broker_name="log.segment.bytes",
+        doc="The largest size of a segment file. Retention and compaction work on whole segments. With the default, a "
+        "tiered topic has segments of 64 MiB.",
+    )
+    segment_index_bytes: int = _topic_setting(
+        "segment.index.bytes",
+        integer(minimum=8),
+        default=10 * 1024 * 1024,
+        broker_name="log.index.size.max.bytes",
+        doc="The largest size of a segment's offset index. When the index is full, a new segment starts.",
+    )
+    segment_ms: int = _topic_setting(
+        "segment.ms",
+        long(minimum=1),
+        default=7 * 24 * 3600 * 1000,
+        broker_name="log.roll.ms",
+        doc="The time after which a new segment starts even if the current one is not full, so that retention can "
+        "delete or compact old records.",
+    )
+    unclean_leader_election_enable: bool = _topic_setting(
+        "unclean.leader.election.enable",
+        BOOLEAN,
+        default=False,
+        broker_name="unclean.leader.election.enable",
+        doc="Whether a replica that is not in sync may become leader when no in-sync one is left. Acknowledged records "
+        "can be lost.",
+    )
     # Derived, because each produced batch asks for them.
     compacted: bool = field(init=False)
     """Compaction keeps only the last record of each key. Every record needs a key then."""
@@ -525,6 +383,75 @@ class TopicConfig:
         return max(1, min(self.min_insync_replicas, replication_factor))
 
 
+_KEYS_BY_FIELD: Final[Mapping[str, ConfigKey]] = {
+    declared.name: declared.metadata["key"] for declared in fields(TopicConfig) if "key" in declared.metadata
+}
+TOPIC_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {key.name: key for key in (*_KEYS_BY_FIELD.values(), *TUNING_KEYS)}
+
+
+def _cluster_default_key(key: ConfigKey) -> ConfigKey:
+    """Returns the key that sets the default of a topic's key for all topics."""
+    documentation = f"The default of {key.name} for all topics. {key.documentation}"
+    return replace(key, name=key.broker_synonym, broker_synonym="", documentation=documentation)
+
+
+_CLUSTER_KEYS: Final = (
+    *(_cluster_default_key(key) for key in TOPIC_CONFIG_KEYS.values() if key.broker_synonym),
+    config_key(
+        "num.partitions",
+        integer(minimum=1, maximum=PARTITIONS_PER_TOPIC_MAX),
+        default=1,
+        doc="The number of partitions of a new topic that does not specify it.",
+    ),
+    config_key(
+        "default.replication.factor",
+        integer(minimum=1, maximum=1_000),
+        default=None,
+        doc="The replication factor of a new topic that does not specify it. Default: 3, or the number of brokers if "
+        "there are fewer.",
+    ),
+    config_key(
+        "leader.replication.throttled.rate",
+        long(minimum=0),
+        default=LONG_MAX,
+        doc="How many bytes per second this broker sends to replicas that are not in sync, of the partitions in "
+        "leader.replication.throttled.replicas. What it sends to in-sync replicas of these partitions counts too, but "
+        "is never delayed.",
+    ),
+    config_key(
+        "follower.replication.throttled.rate",
+        long(minimum=0),
+        default=LONG_MAX,
+        doc="How many bytes per second this broker copies for its replicas in follower.replication.throttled.replicas "
+        "that are not in sync.",
+    ),
+    config_key(
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+        long(minimum=0),
+        default=LONG_MAX,
+        doc="How many bytes per second this broker copies from one of its log directories to another.",
+    ),
+)
+CLUSTER_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {key.name: key for key in _CLUSTER_KEYS}
+
+THROTTLE_KEYS: Final = frozenset(
+    {
+        "leader.replication.throttled.rate",
+        "follower.replication.throttled.rate",
+        "leader.replication.throttled.replicas",
+        "follower.replication.throttled.replicas",
+    }
+)
+"""Keys that controllers did not know before decision version 5."""
+
+TIERING_KEYS: Final = frozenset(name for name in TOPIC_CONFIG_KEYS if name.startswith(("local.", "remote.")))
+
+CLUSTER_ONLY_KEYS: Final = frozenset(
+    {"num.partitions", "default.replication.factor", "min.insync.replicas", "unclean.leader.election.enable"}
+)
+"""The controllers use these too, so a single broker cannot have its own value."""
+
+
 @lru_cache(maxsize=1_000)
 def _resolve(overrides: tuple[tuple[str, str], ...], cluster_defaults: tuple[tuple[str, str], ...]) -> TopicConfig:
     """Resolves a topic's settings.
@@ -533,7 +460,7 @@ def _resolve(overrides: tuple[tuple[str, str], ...], cluster_defaults: tuple[tup
     """
     topic = dict(overrides)
     cluster = dict(cluster_defaults)
-    values = {key.name.replace(".", "_"): _resolved(key, topic, cluster) for key in _DEFINITIONS}
+    values = {field_name: _resolved(key, topic, cluster) for field_name, key in _KEYS_BY_FIELD.items()}
     if values["remote_storage_enable"] and "cleanup.policy" not in topic:  # a new default must not compact its history
         values["cleanup_policy"] = str(values["cleanup_policy"]).removeprefix("compact").lstrip(",")
     return TopicConfig(**values)  # type: ignore[arg-type]
@@ -603,43 +530,3 @@ def unknown_key_message(key: str, known: Iterable[str], scope: str) -> str:
     usual = [name for name in names if name not in TIERING_KEYS]
     help_text = f"did you mean {near[0]}?" if near else f"known keys are {', '.join(usual)}"
     return f"Unknown {scope} configuration {shown!r}: {help_text}"
-
-
-def topic_name_error(name: str) -> str | None:
-    """Returns a message for the user if a topic cannot have this name (Kafka's rules), otherwise None."""
-    shown = name if len(name) <= MAX_TOPIC_NAME_LENGTH else name[:40] + "..."
-    if not name:
-        return "Topic name is illegal, it can't be empty"
-    if name in (".", ".."):
-        return "Topic name cannot be '.' or '..'"
-    if len(name) > MAX_TOPIC_NAME_LENGTH:
-        return f"Topic name {shown!r} is {len(name)} characters long; at most {MAX_TOPIC_NAME_LENGTH} are allowed"
-    if not _TOPIC_NAME.fullmatch(name):
-        return f"Topic name {shown!r} is illegal, only ASCII letters, digits, '.', '_' and '-' are allowed"
-    return None
-
-
-def missing_topic_error(name: str) -> ErrorCode:
-    """Returns the error for a missing topic.
-
-    An invalid name has its own error, so that no client waits for such a topic.
-    """
-    valid = topic_name_error(name) is None
-    return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if valid else ErrorCode.INVALID_TOPIC_EXCEPTION
-
-
-def collision_key(name: str) -> str:
-    """Returns a key that is equal for colliding names: metric names do not tell '.' from '_' (Kafka's rule)."""
-    return name.replace(".", "_")
-
-
-INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state"})
-"""Topics for the brokers' own use. Metadata marks them as internal, and first use does not create them."""
-
-CLUSTER_METADATA_TOPIC: Final = "__cluster_metadata"
-"""Kafka's name for the controllers' log. No topic may have this name."""
-
-
-def is_internal_topic(name: str) -> bool:
-    """Returns True for Kafka's internal topics, and for no other name that begins with two underscores."""
-    return name in INTERNAL_TOPICS

@@ -5,26 +5,64 @@ They are checked and stored as in Kafka, so that tools which keep topics as code
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, NamedTuple
 
-from .config_key import LONG_MAX, ConfigKey, ConfigValue, boolean, integer
+from .config_key import BOOLEAN, ConfigKey, Value, ValueType, config_key, integer, long
 
 _LEVELS: Final = "a leader that compresses batches uses the codec's default level"
-# Name, type, parser, default, the broker's name for it, and why it has no effect.
-_KEYS: Final[tuple[tuple[str, str, Callable[[str], ConfigValue], str, str, str], ...]] = (
-    ("compression.gzip.level", "int", integer(-1, 9), "-1", "compression.gzip.level", _LEVELS),
-    ("compression.lz4.level", "int", integer(1, 17), "9", "compression.lz4.level", _LEVELS),
-    ("compression.zstd.level", "int", integer(-131_072, 22), "3", "compression.zstd.level", _LEVELS),
-    ("preallocate", "boolean", boolean, "false", "log.preallocate", "segment files grow as they are written"),
-    ("segment.jitter.ms", "long", integer(0, LONG_MAX), "0", "log.roll.jitter.ms", "segments roll after segment.ms"),
+
+
+class _IgnoredKey(NamedTuple):
+    key: ConfigKey
+    reason: str
+
+
+def _ignored(name: str, value_type: ValueType[Value], *, default: Value, broker_name: str, reason: str) -> _IgnoredKey:
+    key = config_key(name, value_type, default=default, broker_name=broker_name, doc=f"It has no effect: {reason}.")
+    return _IgnoredKey(key, reason)
+
+
+_IGNORED_KEYS: Final = (
+    _ignored(
+        "compression.gzip.level",
+        integer(minimum=-1, maximum=9),
+        default=-1,
+        broker_name="compression.gzip.level",
+        reason=_LEVELS,
+    ),
+    _ignored(
+        "compression.lz4.level",
+        integer(minimum=1, maximum=17),
+        default=9,
+        broker_name="compression.lz4.level",
+        reason=_LEVELS,
+    ),
+    _ignored(
+        "compression.zstd.level",
+        integer(minimum=-131_072, maximum=22),
+        default=3,
+        broker_name="compression.zstd.level",
+        reason=_LEVELS,
+    ),
+    _ignored(
+        "preallocate",
+        BOOLEAN,
+        default=False,
+        broker_name="log.preallocate",
+        reason="segment files grow as they are written",
+    ),
+    _ignored(
+        "segment.jitter.ms",
+        long(minimum=0),
+        default=0,
+        broker_name="log.roll.jitter.ms",
+        reason="segments roll after segment.ms",
+    ),
 )
 
-TUNING_KEYS: Final = tuple(
-    ConfigKey(name, kind, parse, default, f"It has no effect: {reason}.", synonym)
-    for name, kind, parse, default, synonym, reason in _KEYS
-)
+TUNING_KEYS: Final = tuple(ignored.key for ignored in _IGNORED_KEYS)
 WITHOUT_EFFECT: Final[Mapping[str, str]] = {
-    key_name: reason for name, _, _, _, synonym, reason in _KEYS for key_name in (name, synonym) if key_name
+    name: reason for key, reason in _IGNORED_KEYS for name in (key.name, key.broker_synonym)
 }
 """The reason for each of them, by its name for topics and by that for brokers."""

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 from ..client.arguments import FOR_ANY_RECORD
 from ..client.consume.collector import without_collector
 from ..client.producer import Producer
-from ..cluster.topic_config import topic_name_error
+from ..cluster.topic_names import topic_name_error
 from ..proto.errors import InvalidTopicError, KafkaError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
 from ..schemas import wire_format
 from ..schemas.protobuf.files import load

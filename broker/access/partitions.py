@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...cluster.delay_topics import route_of, target_of
 from ...cluster.security.acls import Operation, ResourceType
-from ...cluster.topic_config import INTERNAL_TOPICS
+from ...cluster.topic_names import INTERNAL_TOPICS
 from ...proto.delays import LADDER_SUFFIX, SUFFIXES
 from ...proto.errors import ErrorCode, InvalidTopicError
 from ...proto.identifiers import (

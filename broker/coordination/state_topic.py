@@ -32,7 +32,7 @@ Submit = Callable[[Command, int], Awaitable[CommandResponse]]
 @dataclass(frozen=True, slots=True)
 class StateTopicConfig:
     """The name of a state topic, and what it is created with. The topic must be compacted, and one of
-    `cluster.topic_config.INTERNAL_TOPICS`, whose batches are always appended at once."""
+    `cluster.topic_names.INTERNAL_TOPICS`, whose batches are always appended at once."""
 
     name: str
     partition_count: int

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ...cluster.topic_config import topic_name_error
+from ...cluster.topic_names import topic_name_error
 from ...proto.errors import InvalidTopicError, TopicAuthorizationFailedError
 from ..access.view import ClientView
 from .memory import Memory

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final
 
 from ...cluster.image import MetadataImage
-from ...cluster.topic_config import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error
+from ...cluster.topic_names import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error
 from ...proto.command_pb2 import Command, CommandResponse, CreatableTopic, CreateTopicsCommand
 from ...proto.errors import ErrorCode, NodeNotReadyError
 from ...proto.identifiers import NONE_ID, BrokerId

@@ -32,8 +32,8 @@ from ...cluster.topic_config import (
     TOPIC_CONFIG_KEYS,
     TopicConfig,
     default_replication_factor,
-    topic_name_error,
 )
+from ...cluster.topic_names import topic_name_error
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from .described_config import ConfigSource, ConfigSynonym, DescribedConfig, DescribedResource, described_by

@@ -14,7 +14,8 @@ from collections.abc import Callable, Container, Mapping
 from typing import TYPE_CHECKING, Final, Protocol
 
 from ...cluster.clock import Clock
-from ...cluster.topic_config import INTERNAL_TOPICS, TopicConfig
+from ...cluster.topic_config import TopicConfig
+from ...cluster.topic_names import INTERNAL_TOPICS
 from ...proto.errors import CorruptRecordError, ErrorCode, InvalidTimestampError, KafkaError, MessageSizeTooLargeError
 from ...proto.identifiers import (
     RECORD_BATCH_BYTES_MAX,

@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 from ...cluster.image import PartitionImage
 from ...cluster.invariant import invariant
 from ...cluster.remote_log import NO_REMOTE_LOG
-from ...cluster.topic_config import INTERNAL_TOPICS, TopicConfig, is_throttled
+from ...cluster.topic_config import TopicConfig, is_throttled
+from ...cluster.topic_names import INTERNAL_TOPICS
 from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import BrokerId, LeaderEpoch, Offset, TopicIdPartition

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...cluster.clock import Clock
 from ...cluster.process.time_slice import TimeSlice
-from ...cluster.topic_config import is_internal_topic
+from ...cluster.topic_names import is_internal_topic
 from ...proto.errors import ErrorCode, KafkaStorageError
 from ...proto.identifiers import Offset, TopicPartition
 

@@ -7,7 +7,7 @@ can tell by the epochs.
 from __future__ import annotations
 
 from ...cluster.image import BrokerRegistration, MetadataImage, PartitionImage, TopicImage
-from ...cluster.topic_config import is_internal_topic, missing_topic_error
+from ...cluster.topic_names import is_internal_topic, missing_topic_error
 from ...proto import broker_pb2, metadata_pb2
 from ...proto.controller_pb2 import BrokerDisk
 from ...proto.copies import COPY_OF

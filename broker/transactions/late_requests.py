@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from ...cluster.topic_config import is_internal_topic
+from ...cluster.topic_names import is_internal_topic
 from ..coordination.client_connection import ClientConnection
 from .metadata import ProducerIdAndEpoch
 from .requests import AddPartitionsRequest, EndTransactionRequest

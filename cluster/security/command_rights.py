@@ -15,7 +15,7 @@ from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
 from ..delay_topics import target_name
 from ..image import MetadataImage
-from ..topic_config import is_internal_topic
+from ..topic_names import is_internal_topic
 from .acls import CLUSTER_NAME, Operation, ResourceType
 from .audit_trail import Question
 from .authorization import Authorization

@@ -218,15 +218,19 @@ def program_of(process_roles: str) -> str:
     return program
 
 
+# `parse_int` and `parse_bool` also read the settings of topics and groups, so their messages appear in the controllers'
+# decisions. Changing one needs a new metadata.version (features.py).
 def parse_int(*, minimum: int, maximum: int = 2**63 - 1) -> Callable[[str], int]:
     """Returns a parser for whole numbers from `minimum` to `maximum`."""
 
     def parse(text: str) -> int:
-        if not _INTEGER.fullmatch(text):
-            raise ValueError("must be a whole number")
+        if not _INTEGER.fullmatch(text.strip()):
+            raise ValueError(f"must be a whole number of at least {minimum}")
         value = int(text)
-        if not minimum <= value <= maximum:
-            raise ValueError(f"must be between {minimum} and {maximum}")
+        if value < minimum:
+            raise ValueError(f"must be at least {minimum}")
+        if value > maximum:
+            raise ValueError(f"must be at most {maximum}")
         return value
 
     return parse
@@ -234,7 +238,7 @@ def parse_int(*, minimum: int, maximum: int = 2**63 - 1) -> Callable[[str], int]
 
 def parse_bool(text: str) -> bool:
     """Reads true or false, in upper or lower case, as Kafka does."""
-    lowered = text.lower()
+    lowered = text.strip().lower()
     if lowered not in ("true", "false"):
         raise ValueError("must be true or false")
     return lowered == "true"

@@ -32,10 +32,9 @@ from ...cluster.topic_config import (
     TOPIC_CONFIG_KEYS,
     TopicConfig,
     conflict,
-    is_internal_topic,
-    topic_name_error,
     validate_key,
 )
+from ...cluster.topic_names import is_internal_topic, topic_name_error
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
 from ...proto.copies import COPY_OF, copy_setting_error

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 
 from ...cluster.image import MetadataImage, TopicImage
-from ...cluster.topic_config import PARTITIONS_PER_TOPIC_MAX, PARTITIONS_TOTAL_MAX, is_internal_topic
+from ...cluster.topic_config import PARTITIONS_PER_TOPIC_MAX, PARTITIONS_TOTAL_MAX
+from ...cluster.topic_names import is_internal_topic
 from ...proto import command_pb2
 from ...proto.command_pb2 import CommandResponse
 from ...proto.errors import ErrorCode

@@ -19,7 +19,7 @@ from ...cluster.records import CONFIG_RESOURCE_TOPIC, config_record, scram_crede
 from ...cluster.recovery import DENY_EVERYTHING, KEEP_EVERYTHING, Recovery
 from ...cluster.security.access_rules import AccessRules
 from ...cluster.security.scram_credential import ScramCredential
-from ...cluster.topic_config import is_internal_topic
+from ...cluster.topic_names import is_internal_topic
 from ...proto.identifiers import (
     BrokerEpoch,
     BrokerId,

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from ...cluster.image import LeaderRecoveryState, PartitionImage, TopicImage
 from ...cluster.partition import ElectionEvidence
-from ...cluster.topic_config import topic_name_error
+from ...cluster.topic_names import topic_name_error
 from ...proto.identifiers import BrokerId, LeaderEpoch, PartitionEpoch, TopicId
 from ...proto.recovery_pb2 import BrokerSurvey, LogSurvey
 from .base import Base

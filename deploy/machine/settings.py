@@ -68,33 +68,6 @@ OF_CLUSTER: Final = frozenset(
     }
 )
 """These are set in the running cluster, as dynamic defaults."""
-BROKER_SYNONYMS: Final[Mapping[str, str]] = {
-    "cleanup.policy": "log.cleanup.policy",
-    "delete.retention.ms": "log.cleaner.delete.retention.ms",
-    "file.delete.delay.ms": "log.segment.delete.delay.ms",
-    "flush.messages": "log.flush.interval.messages",
-    "flush.ms": "log.flush.interval.ms",
-    "index.interval.bytes": "log.index.interval.bytes",
-    "local.retention.bytes": "log.local.retention.bytes",
-    "local.retention.ms": "log.local.retention.ms",
-    "max.compaction.lag.ms": "log.cleaner.max.compaction.lag.ms",
-    "max.message.bytes": "message.max.bytes",
-    "message.timestamp.after.max.ms": "log.message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms": "log.message.timestamp.before.max.ms",
-    "message.timestamp.type": "log.message.timestamp.type",
-    "min.cleanable.dirty.ratio": "log.cleaner.min.cleanable.ratio",
-    "min.compaction.lag.ms": "log.cleaner.min.compaction.lag.ms",
-    "preallocate": "log.preallocate",
-    "remote.copy.lag.bytes": "log.remote.copy.lag.bytes",
-    "remote.copy.lag.ms": "log.remote.copy.lag.ms",
-    "retention.bytes": "log.retention.bytes",
-    "retention.ms": "log.retention.ms",
-    "segment.bytes": "log.segment.bytes",
-    "segment.index.bytes": "log.index.size.max.bytes",
-    "segment.jitter.ms": "log.roll.jitter.ms",
-    "segment.ms": "log.roll.ms",
-}
-"""A topic setting is applied as the default for all topics."""
 BUCKET_URL: Final = "remote.log.storage.url"
 BUCKET_ENABLE: Final = "remote.log.storage.system.enable"
 """Without a URL, this gives a local cluster a bucket in its own folder."""
@@ -154,7 +127,16 @@ def _add(sorted_settings: SortedSettings, name: str, value: str) -> None:
         if name in OF_CONTROLLERS
         else sorted_settings.brokers
     )
-    place[BROKER_SYNONYMS.get(name, name)] = value
+    place[_node_name(name)] = value
+
+
+def _node_name(name: str) -> str:
+    """Returns the name that nodes have for a setting. That of a topic becomes the default for all topics."""
+    # Imported here, so that a command or a test without settings loads no code of the servers.
+    from ...cluster.topic_config import TOPIC_CONFIG_KEYS
+
+    key = TOPIC_CONFIG_KEYS.get(name)
+    return key.broker_synonym if key is not None and key.broker_synonym else name
 
 
 def as_texts(settings: Mapping[str, object]) -> dict[str, str]:

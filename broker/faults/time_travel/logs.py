@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ....cluster.clock import Clock
 from ....cluster.image import MetadataImage
-from ....cluster.topic_config import is_internal_topic
+from ....cluster.topic_names import is_internal_topic
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset
 from ...config import BrokerConfig

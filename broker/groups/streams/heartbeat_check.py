@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ....cluster.topic_config import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error
+from ....cluster.topic_names import CLUSTER_METADATA_TOPIC, is_internal_topic, topic_name_error
 from ....proto.errors import ErrorCode
 from ...coordination.keys import fits
 from ..modern.membership import JOIN_EPOCH, LEAVE_FOR_A_WHILE_EPOCH, Refused, blank_field

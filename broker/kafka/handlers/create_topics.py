@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
-from ....cluster.topic_config import CLUSTER_METADATA_TOPIC
+from ....cluster.topic_names import CLUSTER_METADATA_TOPIC
 from ....proto.command_pb2 import Command, CreatableTopic, CreatedTopic, CreateTopicsCommand, ReplicaAssignment
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId

@@ -10,7 +10,7 @@ import struct
 from typing import Any, Final
 
 from ....cluster.process.time_slice import TimeSlice
-from ....cluster.topic_config import topic_name_error
+from ....cluster.topic_names import topic_name_error
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicPartition
 from ....proto.kafka_types import NO_TAGS, WireWriter

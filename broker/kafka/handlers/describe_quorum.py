@@ -14,7 +14,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from ....cluster.security.acls import Operation, ResourceType
-from ....cluster.topic_config import CLUSTER_METADATA_TOPIC
+from ....cluster.topic_names import CLUSTER_METADATA_TOPIC
 from ....proto.controller_pb2 import DescribeQuorumResponse, QuorumNode
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID

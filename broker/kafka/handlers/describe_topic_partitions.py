@@ -13,7 +13,7 @@ from typing import Any, Final
 from ....cluster.image import MetadataImage, PartitionImage
 from ....cluster.process.time_slice import TimeSlice
 from ....cluster.security.acls import Operation, ResourceType
-from ....cluster.topic_config import is_internal_topic, missing_topic_error
+from ....cluster.topic_names import is_internal_topic, missing_topic_error
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import TopicId
 from ....proto.kafka_types import NO_TAGS, WireWriter

@@ -21,7 +21,7 @@ from klamm.broker.rpc.service import BrokerService
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.security.access_rules import AccessRules
 from klamm.cluster.security.acls import ANYTHING, AccessControlEntry, Operation, Permission, normal_host
-from klamm.cluster.topic_config import is_internal_topic
+from klamm.cluster.topic_names import is_internal_topic
 from klamm.proto.errors import ErrorCode
 from simulator.oracles.breach import Report
 from simulator.oracles.hooks import Hooks

@@ -10,10 +10,8 @@ from klamm.cluster.topic_config import (
     THROTTLE_KEYS,
     TOPIC_CONFIG_KEYS,
     TopicConfig,
-    collision_key,
     conflict,
     is_throttled,
-    topic_name_error,
     validate,
     validate_cluster,
 )
@@ -143,32 +141,6 @@ def test_a_topic_overrides_the_cluster_and_a_bad_stored_value_is_passed_over() -
     assert TopicConfig.resolve({"retention.ms": "1"}, cluster).retention_ms == 1
     assert TopicConfig.resolve({"retention.ms": "soon"}, cluster).retention_ms == 2
     assert TopicConfig.resolve({}, cluster).segment_bytes == 2**30
-
-
-@pytest.mark.parametrize("name", ["a", "A-b_c.9", "x" * 249, "...", "__consumer_offsets"])
-def test_good_names(name: str) -> None:
-    assert topic_name_error(name) is None
-
-
-@pytest.mark.parametrize(
-    ("name", "words"),
-    [
-        ("", "empty"),
-        (".", "cannot be"),
-        ("..", "cannot be"),
-        ("x" * 250, "250 characters"),
-        ("a b", "only ASCII letters"),
-        ("a/b", "only ASCII letters"),
-        ("caf\u00e9", "only ASCII letters"),
-        ("a\n", "only ASCII letters"),
-    ],
-)
-def test_bad_names(name: str, words: str) -> None:
-    assert words in str(topic_name_error(name))
-
-
-def test_dots_and_underscores_collide() -> None:
-    assert collision_key("a.b_c") == collision_key("a_b.c") != collision_key("a-b-c")
 
 
 def test_keys_that_cannot_stand_together_are_named() -> None:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from .....cluster.image import Endpoint, MetadataImage, PartitionImage, TopicImage
 from .....cluster.process.time_slice import TimeSlice
-from .....cluster.topic_config import is_internal_topic, missing_topic_error
+from .....cluster.topic_names import is_internal_topic, missing_topic_error
 from .....proto.errors import ErrorCode
 from .....proto.identifiers import BrokerId, TopicId
 from .....proto.kafka_types import encoded_count, encoded_nullable_string

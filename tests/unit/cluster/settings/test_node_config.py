@@ -48,10 +48,10 @@ def test_no_message_quotes_a_secret() -> None:
             DEFINITION.resolve(parse_properties(text))
         assert "MIIEvQ" not in str(refused.value)
     password = NodeConfigKey("password", parse_int(minimum=1), 1, "a secret", is_sensitive=True)
-    with pytest.raises(KafkaConfigurationError, match=r"^password: must be a whole number$"):
+    with pytest.raises(KafkaConfigurationError, match=r"^password: must be a whole number of at least 1$"):
         ConfigDefinition((password,)).resolve({"password": "MIIEvQ"})
     url = NodeConfigKey("url", parse_int(minimum=1), 1, "no secret")
-    with pytest.raises(KafkaConfigurationError, match=r"^url: must be a whole number$"):
+    with pytest.raises(KafkaConfigurationError, match=r"^url: must be a whole number of at least 1$"):
         ConfigDefinition((url,)).resolve({"url": "https://ann:MIIEvQ@example.org"})
 
 
@@ -107,9 +107,10 @@ def test_values_have_their_types_and_defaults() -> None:
         ({"node.id": "1", "broker.rak": "a"}, "unknown keys: broker.rak (did you mean 'broker.rack'?)"),
         ({"node.id": "1", "zzz": "a"}, "unknown keys: zzz"),
         ({}, "node.id is required. the id"),
-        ({"node.id": "x"}, "node.id=x: must be a whole number"),
-        ({"node.id": "1_0"}, "node.id=1_0: must be a whole number"),
-        ({"node.id": "101"}, "node.id=101: must be between 0 and 100"),
+        ({"node.id": "x"}, "node.id=x: must be a whole number of at least 0"),
+        ({"node.id": "1_0"}, "node.id=1_0: must be a whole number of at least 0"),
+        ({"node.id": "101"}, "node.id=101: must be at most 100"),
+        ({"node.id": "-1"}, "node.id=-1: must be at least 0"),
         ({"node.id": "1", "broker.rack": ""}, "broker.rack=: must not be empty"),
     ],
 )

@@ -19,8 +19,19 @@ def test_the_tables_agree_with_the_nodes() -> None:
     assert (of_controllers & of_brokers) - CLUSTER_ONLY_KEYS == settings.OF_BOTH | settings.OF_EACH_NODE
     rates = (THROTTLE_KEYS - TOPIC_CONFIG_KEYS.keys()) | {"replica.alter.log.dirs.io.max.bytes.per.second"}
     assert (CLUSTER_ONLY_KEYS - settings.OF_CONTROLLERS) | rates == settings.OF_CLUSTER
-    synonyms = {name: key.broker_synonym for name, key in TOPIC_CONFIG_KEYS.items()}
-    assert {name: other for name, other in synonyms.items() if other not in ("", name)} == settings.BROKER_SYNONYMS
+
+
+@pytest.mark.parametrize(
+    ("name", "node_name"),
+    [
+        ("segment.ms", "log.roll.ms"),
+        ("remote.storage.enable", "remote.storage.enable"),
+        ("preallocate", "log.preallocate"),
+        ("compression.type", "compression.type"),
+    ],
+)
+def test_a_topic_setting_gets_the_name_of_its_default_if_it_has_one(name: str, node_name: str) -> None:
+    assert sort_settings({name: "value"}).brokers == {node_name: "value"}
 
 
 @pytest.mark.parametrize("argument", ["settings", "broker_config"])

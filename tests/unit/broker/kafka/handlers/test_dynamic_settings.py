@@ -161,7 +161,7 @@ def test_a_brokers_own_value_comes_before_the_clusters_and_its_files() -> None:
 @pytest.mark.parametrize(
     ("name", "key", "value", "why"),
     [
-        ("1", "max.connections", "-1", "must be between"),
+        ("1", "max.connections", "-1", "must be at least 0"),
         ("", "max.connections.per.ip", "0", "would lock out"),
         ("", "max.connections.per.ip.overrides", "10.0.0.1", "host:limit"),
         ("", "group.consumer.assignment.interval.ms", "15001", "must be between"),
