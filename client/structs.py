@@ -181,6 +181,7 @@ class ConfigEntry(NamedTuple):
     documentation: str
     type: str
     is_sensitive: bool = False  # then `value` is empty
+    is_ignored: bool = False  # a setting of Kafka that Klamm accepts, but that has no effect
 
 
 @dataclass(frozen=True, slots=True)

@@ -356,7 +356,7 @@ _DECLARATIONS: Final[list[_Declaration]] = [
 GROUP_CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {setting.key.name: setting.key for setting in _DECLARATIONS}
 
 KLAMM_GROUP_KEYS: Final = frozenset(setting.key.name for setting in _DECLARATIONS if setting.is_klamm_only)
-"""Kafka lacks these, and controllers know them only from the level of share groups on."""
+"""The settings that Klamm adds to those of Kafka."""
 
 INTERNAL_GROUP_KEYS: Final = frozenset(setting.key.name for setting in _DECLARATIONS if setting.is_internal)
 """Kafka accepts these, and describes them only where they are set."""

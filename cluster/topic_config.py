@@ -442,7 +442,7 @@ THROTTLE_KEYS: Final = frozenset(
         "follower.replication.throttled.replicas",
     }
 )
-"""Keys that controllers did not know before decision version 5."""
+"""The keys that throttle replication (KIP-73): the rates of brokers, and the replicas to which they apply."""
 
 TIERING_KEYS: Final = frozenset(name for name in TOPIC_CONFIG_KEYS if name.startswith(("local.", "remote.")))
 

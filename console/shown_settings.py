@@ -36,16 +36,12 @@ def topic_settings(entries: Sequence[ConfigEntry]) -> TopicSettings:
     for entry in sorted(entries, key=lambda entry: (entry.source != "TOPIC", entry.name)):
         if entry.source != "DEFAULT":
             parts.changed.append(entry)
-        elif _has_no_effect(entry):
+        elif entry.is_ignored:
             parts.without_effect.append(entry)
         else:
             (parts.common if entry.name in common else parts.others).append(entry)
     parts.common.sort(key=lambda entry: common.index(entry.name))
     return parts
-
-
-def _has_no_effect(entry: ConfigEntry) -> bool:
-    return entry.documentation.startswith("It has no effect")
 
 
 def input_text(entry: ConfigEntry) -> str:

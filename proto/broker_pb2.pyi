@@ -2028,6 +2028,7 @@ class ConfigEntry(_message.Message):
     DOCUMENTATION_FIELD_NUMBER: _builtins.int
     TYPE_FIELD_NUMBER: _builtins.int
     IS_SENSITIVE_FIELD_NUMBER: _builtins.int
+    IS_IGNORED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     value: _builtins.str
     source: _builtins.str
@@ -2037,6 +2038,8 @@ class ConfigEntry(_message.Message):
     type: _builtins.str
     is_sensitive: _builtins.bool
     """then the value is empty"""
+    is_ignored: _builtins.bool
+    """a setting of Kafka that Klamm accepts, but that has no effect"""
     def __init__(
         self,
         *,
@@ -2047,10 +2050,11 @@ class ConfigEntry(_message.Message):
         documentation: _builtins.str = ...,
         type: _builtins.str = ...,
         is_sensitive: _builtins.bool = ...,
+        is_ignored: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["documentation", b"documentation", "is_sensitive", b"is_sensitive", "name", b"name", "read_only", b"read_only", "source", b"source", "type", b"type", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documentation", b"documentation", "is_ignored", b"is_ignored", "is_sensitive", b"is_sensitive", "name", b"name", "read_only", b"read_only", "source", b"source", "type", b"type", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -26,6 +26,7 @@ from ...cluster.records import (
 )
 from ...cluster.remote_log import SYSTEM_ENABLE
 from ...cluster.settings.node_config import Address, ConfigDefinition, ConfigValues
+from ...cluster.settings.unsupported import Ignored, unsupported_for_groups
 from ...cluster.topic_config import (
     CLUSTER_CONFIG_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -34,6 +35,7 @@ from ...cluster.topic_config import (
     default_replication_factor,
 )
 from ...cluster.topic_names import topic_name_error
+from ...cluster.topic_tuning import WITHOUT_EFFECT
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from .described_config import ConfigSource, ConfigSynonym, DescribedConfig, DescribedResource, described_by
@@ -137,7 +139,8 @@ class ConfigDescriber:
                 synonyms = [ConfigSynonym(key.name, default, ConfigSource.DEFAULT)]
             if key.name in overrides:
                 synonyms.insert(0, ConfigSynonym(key.name, key.normalized(overrides[key.name]), ConfigSource.TOPIC))
-            yield described_by(key.name, synonyms, key.type, key.documentation, read_only=False)
+            is_ignored = key.name in WITHOUT_EFFECT
+            yield described_by(key.name, synonyms, key.type, key.documentation, read_only=False, is_ignored=is_ignored)
 
     def _broker_synonyms(
         self, image: MetadataImage, broker_name: str, key: ConfigKey, default: str | None
@@ -159,7 +162,8 @@ class ConfigDescriber:
     def _broker_configs(self, image: MetadataImage, name: str) -> Iterable[DescribedConfig]:
         for key in CLUSTER_CONFIG_KEYS.values():
             synonyms = self._broker_synonyms(image, name, key, _cluster_default(image, key))
-            yield described_by(key.name, synonyms, key.type, key.documentation, read_only=False)
+            is_ignored = key.name in WITHOUT_EFFECT
+            yield described_by(key.name, synonyms, key.type, key.documentation, read_only=False, is_ignored=is_ignored)
         dynamic = image.broker_config(self.broker_id) if name else image.cluster_config()
         more = sorted(key_name for key_name in {*dynamic, *(self.properties if name else ())} if is_dynamic(key_name))
         for key_name in dict.fromkeys((*self.definition.keys, *more)):
@@ -176,7 +180,9 @@ class ConfigDescriber:
         key = self.definition.keys.get(general)
         synonyms = self._node_synonyms(image, broker_name, name)
         if key is None:
-            return described_by(name, synonyms, "string", "It has no effect in Klamm.", read_only=False)
+            return described_by(
+                name, synonyms, "string", "It has no effect in Klamm.", read_only=False, is_ignored=True
+            )
         if general != name:
             synonyms += self._node_synonyms(image, broker_name, general)
         value, type_name = self._static_values[general]
@@ -256,7 +262,8 @@ class ConfigDescriber:
                 of_broker = self._node_synonyms(image, str(self.broker_id), key.broker_synonym)
             default = ConfigSynonym(key.broker_synonym or name, key.default, ConfigSource.DEFAULT)
             described = described_by(name, [*own, *of_broker, default], key.type, key.documentation, read_only=False)
-            yield replace(described, value=settings.text(name))
+            is_ignored = isinstance(unsupported_for_groups(name), Ignored)
+            yield replace(described, value=settings.text(name), is_ignored=is_ignored)
 
     @cached_property
     def _static_group_values(self) -> BrokerValues:

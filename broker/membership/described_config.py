@@ -41,6 +41,7 @@ class DescribedConfig:
     read_only: bool
     synonyms: tuple[ConfigSynonym, ...] = ()
     is_sensitive: bool = False  # then no value is told, only whether there is one
+    is_ignored: bool = False  # a setting of Kafka that Klamm accepts, but that has no effect
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,8 +54,16 @@ class DescribedResource:
 
 
 def described_by(
-    name: str, synonyms: list[ConfigSynonym], type_name: str, documentation: str, *, read_only: bool
+    name: str,
+    synonyms: list[ConfigSynonym],
+    type_name: str,
+    documentation: str,
+    *,
+    read_only: bool,
+    is_ignored: bool = False,
 ) -> DescribedConfig:
     """Returns a setting that has the value and the source of its first synonym."""
     first = synonyms[0] if synonyms else ConfigSynonym(name, None, ConfigSource.DEFAULT)
-    return DescribedConfig(name, first.value, first.source, type_name, documentation, read_only, tuple(synonyms))
+    return DescribedConfig(
+        name, first.value, first.source, type_name, documentation, read_only, tuple(synonyms), is_ignored=is_ignored
+    )

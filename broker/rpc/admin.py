@@ -272,6 +272,7 @@ class AdminCalls(broker_pb2_grpc.BrokerServicer):
                     documentation=config.documentation,
                     type=config.type,
                     is_sensitive=config.is_sensitive,
+                    is_ignored=config.is_ignored,
                 )
                 for config in described.configs
             ],

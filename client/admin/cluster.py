@@ -249,6 +249,7 @@ class AsyncAdmin(
                     entry.documentation,
                     entry.type,
                     entry.is_sensitive,
+                    entry.is_ignored,
                 )
                 for entry in configs[resource].configs
             ]

@@ -229,3 +229,15 @@ def test_a_broker_that_is_gone_for_good_is_forgotten(cluster: LocalCluster, admi
     cluster.wait_until(lambda: [broker.broker_id for broker in admin.describe_cluster().brokers] == [1, 2])
     cluster.start_node(3)
     cluster.wait_until(lambda: len(admin.describe_cluster().brokers) == 3)
+
+
+def test_settings_without_effect_are_described_as_ignored(cluster: LocalCluster, admin: Admin) -> None:
+    def ignored(resource_type: str, name: str) -> set[str]:
+        (entries,) = admin.describe_configs([ConfigResource(resource_type, name)]).values()
+        return {entry.name for entry in entries if entry.is_ignored}
+
+    make(admin, "with-ignored-settings", 1, 2, 3)
+    wait_until_known_everywhere(cluster)
+    levels = {"compression.gzip.level", "compression.lz4.level", "compression.zstd.level"}
+    assert ignored("TOPIC", "with-ignored-settings") == {*levels, "preallocate", "segment.jitter.ms"}
+    assert ignored("BROKER", "") == {*levels, "log.preallocate", "log.roll.jitter.ms"}

@@ -9,7 +9,9 @@ from klamm.cluster.topic_tuning import TUNING_KEYS
 from klamm.console.shown_settings import entered_value, input_text, size_hint, topic_settings
 
 DEFAULTS = {
-    name: ConfigEntry(name, "2" if key.default is None else key.default, "DEFAULT", False, key.documentation, key.type)
+    name: ConfigEntry(
+        name, "2" if key.default is None else key.default, "DEFAULT", False, "", key.type, is_ignored=key in TUNING_KEYS
+    )
     for name, key in TOPIC_CONFIG_KEYS.items()
 }
 
