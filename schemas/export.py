@@ -34,7 +34,7 @@ class Export:
 
     @property
     def subjects(self) -> set[str]:
-        return {each["subject"] for each in self.versions}
+        return {version["subject"] for version in self.versions}
 
     def to_json(self) -> str:
         content = {name: getattr(self, name) for name in ("highest_ids", "configs", "modes", "versions")}
@@ -46,22 +46,28 @@ def place_of(version: dict[str, Any]) -> Place:
 
 
 def referenced_by(version: dict[str, Any]) -> list[Place]:
-    """The versions that this one needs."""
+    """Returns the versions that this one needs."""
     context = context_of(version["subject"])
-    return [(qualified(each.subject, context).removeprefix(":.:"), each.version) for each in references_in(version)]
+    return [
+        (qualified(reference.subject, context).removeprefix(":.:"), reference.version)
+        for reference in references_in(version)
+    ]
 
 
 def parse_export(text: str) -> Export:
-    """:raises ValueError: it is not what `Export.to_json` returns"""
+    """Parses and checks the text of an export.
+
+    :raises ValueError: it is not what `Export.to_json` returns
+    """
     try:
         content = json.loads(text)
         if content.pop("format") == _FORMAT:
             export = Export(**content)
             types = {"subject": str, "version": int, "id": int, "schema": str, "deleted": bool}
-            checks = [isinstance(each[name], kind) for each in export.versions for name, kind in types.items()]
+            checks = [isinstance(version[name], kind) for version in export.versions for name, kind in types.items()]
             for values, kind in ((export.configs, dict), (export.modes, str), (export.highest_ids, int)):
-                checks += [isinstance(each, kind) for each in values.values()]
-            if all(checks) and all(referenced_by(each) is not None for each in export.versions):
+                checks += [isinstance(value, kind) for value in values.values()]
+            if all(checks) and all(referenced_by(version) is not None for version in export.versions):
                 return export
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         pass
@@ -76,7 +82,8 @@ def export_registry(client: RegistryClient, known: Export | None = None, also: C
 
     :raises RegistryError: a request has failed
     """
-    export, known = Export(), known or Export()
+    export = Export()
+    known = known or Export()
     with expected_shape():
         contexts = {context_of(f":{name}:") for name in client.find("/contexts") or ()} | {""}
         subjects = set(client.get("/subjects", deleted=True))
@@ -84,19 +91,19 @@ def export_registry(client: RegistryClient, known: Export | None = None, also: C
             subjects |= set(client.get("/subjects", deleted=True, subjectPrefix=context))
         stale = {*also, *contexts, *(subjects ^ known.subjects), *known.names[:_READ_AGAIN]}
         # Before the versions are read, so that the next call finds all that is registered in the meantime.
-        for context, subject in {context_of(each): each for each in sorted(subjects)}.items():
+        for context, subject in {context_of(subject): subject for subject in sorted(subjects)}.items():
             highest = export.highest_ids[context] = _highest_id(client, subject)
             new_ids = range(known.highest_ids.get(context, highest) + 1, highest + 1)
             if len(new_ids) > len(subjects):
                 stale |= subjects
                 continue
-            for each in new_ids:
-                path = path_of("schemas", "ids", each, "subjects")
+            for schema_id in new_ids:
+                path = path_of("schemas", "ids", schema_id, "subjects")
                 stale.update(client.find(path, subject=context or None, deleted=True) or ())
         export.names = [name for name in known.names if name not in stale] + sorted(stale)
-        export.versions = [each for each in known.versions if each["subject"] not in stale]
-        export.configs = {name: each for name, each in known.configs.items() if name not in stale}
-        export.modes = {name: each for name, each in known.modes.items() if name not in stale}
+        export.versions = [version for version in known.versions if version["subject"] not in stale]
+        export.configs = {name: config for name, config in known.configs.items() if name not in stale}
+        export.modes = {name: mode for name, mode in known.modes.items() if name not in stale}
         for name in sorted(stale):
             export.versions += _versions(client, name) if name in subjects else ()
             if config := _setting(client, "config", name):
@@ -107,7 +114,10 @@ def export_registry(client: RegistryClient, known: Export | None = None, also: C
 
 
 def _setting(client: RegistryClient, kind: str, name: str) -> Any:
-    """In Confluent's registry, a context does not inherit the global settings. So it gets those that it really has."""
+    """Returns the config or the mode to export for a subject, a context or the registry.
+
+    In Confluent's registry, a context does not inherit the global settings. So it gets those that it really has.
+    """
     path = setting_path(kind, name)
     own = client.find(path, defaultToGlobal=not name)
     if own or not name or name != context_of(name):
@@ -118,7 +128,8 @@ def _setting(client: RegistryClient, kind: str, name: str) -> Any:
 
 def _versions(client: RegistryClient, subject: str) -> Iterator[dict[str, Any]]:
     path = path_of("subjects", subject, "versions")
-    numbers, live = client.find(path, deleted=True) or (), client.find(path) or ()
+    numbers = client.find(path, deleted=True) or ()
+    live = client.find(path) or ()
     for number in sorted(numbers):
         document = client.find(path + path_of(number), deleted=True)
         if document is None or not is_in_context_of(subject, document):  # it was deleted just now
@@ -131,5 +142,5 @@ def _versions(client: RegistryClient, subject: str) -> Iterator[dict[str, Any]]:
 
 def _highest_id(client: RegistryClient, subject: str) -> int:
     some_id = next(_versions(client, subject), {"id": 0})["id"]
-    found = client.find(path_of("schemas", "ids", some_id), subject=subject, fetchMaxId=True) or {}
-    return int(max(some_id, found.get("maxId") or 0))
+    response = client.find(path_of("schemas", "ids", some_id), subject=subject, fetchMaxId=True) or {}
+    return int(max(some_id, response.get("maxId") or 0))

@@ -24,13 +24,19 @@ class Codec(Protocol):
         """
 
     def encode(self, value: Any) -> bytes:
-        """:raises InvalidRecordError: the value does not fit"""
+        """Encodes a value of JSON's types.
+
+        :raises InvalidRecordError: the value does not fit
+        """
 
     def decode_python(self, data: bytes) -> Any:
-        """Like `decode`, with Python's own types, such as datetime and bytes, where the format has them."""
+        """Decodes like `decode`, but into Python's own types, such as datetime and bytes, where the format has them."""
 
     def encode_python(self, value: Any) -> bytes:
-        """Like `encode`, for those types. A value that would lose a part, such as microseconds, is refused."""
+        """Encodes like `encode`, but from Python's own types.
+
+        A value that would lose a part, such as microseconds, is refused.
+        """
 
 
 class Format(Protocol):
@@ -46,7 +52,10 @@ class Format(Protocol):
         """Returns the incompatible changes and the hazards. `lenient` is the `compatibilityPolicy` LENIENT."""
 
     def codec(self, schema: Schema, message: str = "") -> Codec:
-        """`message` is the Protobuf message to encode; by default, the first one."""
+        """Returns the codec for a schema's records.
+
+        `message` is the Protobuf message to encode; by default, the first one.
+        """
 
 
 def format_of(schema_type: SchemaType) -> Format:
@@ -55,7 +64,7 @@ def format_of(schema_type: SchemaType) -> Format:
 
 
 def is_exact_float(number: int, kind: str) -> bool:
-    """True if a "float" or a "double" holds this integer without rounding it."""
+    """Returns True if a "float" or a "double" holds this integer without rounding it."""
     code = f"<{kind[0]}"
     try:
         return bool(struct.unpack(code, struct.pack(code, float(number)))[0] == number)

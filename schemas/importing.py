@@ -62,31 +62,32 @@ def copy_registry(
 
 
 def import_registry(client: RegistryClient, export: Export, *, force: bool = False) -> Imported:
-    """Only adds: settings that the registry has stay. With `force`, it also takes ids that other schemas had before
-    they were deleted permanently.
+    """Adds an export to a registry, which keeps the settings that it has.
+
+    With `force`, it also takes ids that other schemas had before they were deleted permanently.
 
     :raises RegistryError: an id or a version means another schema there, and nothing was changed; or a request failed
     """
     there = export_registry(client, also={*export.subjects, *export.configs, *export.modes})
-    if found := [problem for _, problem in _collisions(export, there)]:
-        more = [f"and {len(found) - _CONFLICTS_SHOWN} more"] * (len(found) > _CONFLICTS_SHOWN)
+    if conflicts := [problem for _, problem in _collisions(export, there)]:
+        more = [f"and {len(conflicts) - _CONFLICTS_SHOWN} more"] if len(conflicts) > _CONFLICTS_SHOWN else []
         heading = f"nothing was imported, because {client.name} has other schemas; use an empty one"
-        raise RegistryError("\n  ".join([heading, *found[:_CONFLICTS_SHOWN], *more]))
+        raise RegistryError("\n  ".join([heading, *conflicts[:_CONFLICTS_SHOWN], *more]))
     return _Import(client, export, there, force=force).run()
 
 
 def _collisions(export: Export, there: Export) -> Iterator[tuple[str, str]]:
     """Yields a subject and a problem for each version and id that means another schema in the registry."""
-    versions = [each for each in there.versions if not each["subject"].endswith(PLACEHOLDER)]
-    by_place = {place_of(each): each for each in versions}
-    by_id = {(context_of(each["subject"]), each["id"]): each for each in versions}
-    for each in export.versions:
-        other = by_place.get(place_of(each))
-        if other is not None and _identity(other) != _identity(each):
-            yield each["subject"], f"{_name(each)} is another schema there, or has another id"
-        other = by_id.get((context_of(each["subject"]), each["id"]))
-        if other is not None and _identity(other) != _identity(each):
-            yield each["subject"], f"id {each['id']} of {_name(each)} is another schema there: {_name(other)}"
+    versions = [version for version in there.versions if not version["subject"].endswith(PLACEHOLDER)]
+    by_place = {place_of(version): version for version in versions}
+    by_id = {(context_of(version["subject"]), version["id"]): version for version in versions}
+    for version in export.versions:
+        other = by_place.get(place_of(version))
+        if other is not None and _identity(other) != _identity(version):
+            yield version["subject"], f"{_name(version)} is another schema there, or has another id"
+        other = by_id.get((context_of(version["subject"]), version["id"]))
+        if other is not None and _identity(other) != _identity(version):
+            yield version["subject"], f"id {version['id']} of {_name(version)} is another schema there: {_name(other)}"
 
 
 class _Import:
@@ -95,34 +96,43 @@ class _Import:
     def __init__(
         self, client: RegistryClient, export: Export, there: Export, *, follows: bool = False, force: bool = False
     ) -> None:
-        self._client, self._export, self._there, self._follows, self._force = client, export, there, follows, force
+        self._client = client
+        self._export = export
+        self._there = there
+        self._follows = follows
+        self._force = force
         collisions = list(_collisions(export, there))
         self._stopped = {subject for subject, _ in collisions}
         self._result = Imported(conflicts=[problem for _, problem in collisions], seen=(export, there))
         self._is_shared = any(not name.endswith(PLACEHOLDER) for name in there.subjects - export.subjects)
 
     def run(self, *, dry_run: bool = False) -> Imported:
-        export, result = self._export, self._result
-        has = {place_of(each): each for each in self._there.versions}
-        versions = [each for each in _in_order(export) if each["subject"] not in self._stopped]
-        missing = [each for each in versions if place_of(each) not in has]
-        hidden = [each for each in versions if each["deleted"] and not has.get(place_of(each), {}).get("deleted")]
+        export = self._export
+        result = self._result
+        has = {place_of(version): version for version in self._there.versions}
+        versions = [version for version in _in_order(export) if version["subject"] not in self._stopped]
+        missing = [version for version in versions if place_of(version) not in has]
+        hidden = [
+            version for version in versions if version["deleted"] and not has.get(place_of(version), {}).get("deleted")
+        ]
         names = sorted({*export.subjects, *export.configs, *export.modes} - self._stopped)
         configs = {name: changes for name in names if (changes := self._config_changes(name))}
         modes = {name: self._final_mode(name) for name in names}
         new_modes = [name for name in names if modes[name] != self._there.modes.get(name)]
         result.present = len(versions) - len(missing)
-        result.changed = [f"the soft delete of {_name(each)}" for each in hidden]
+        result.changed = [f"the soft delete of {_name(version)}" for version in hidden]
         result.changed += [f"the settings of {_owner(name)}" for name in configs]
         result.changed += [f"the mode of {_owner(name)}" for name in new_modes]
         if self._follows:
             extra = (has[place] for place in sorted(has.keys() - map(place_of, export.versions)))
-            result.notes += [f"Only the target has {_name(each)}." for each in extra if not each["deleted"]]
+            result.notes += [f"Only the target has {_name(version)}." for version in extra if not version["deleted"]]
         if dry_run:
             result.added = list(map(_name, missing))
             return result
         # In the mode IMPORT, even a read-only subject takes changes.
-        opened = {each["subject"] for each in missing + hidden} | {name for name in configs if name != context_of(name)}
+        opened = {version["subject"] for version in missing + hidden} | {
+            name for name in configs if name != context_of(name)
+        }
         placeholders = {name for name in self._there.subjects if name.endswith(PLACEHOLDER)}
         try:
             with expected_shape():
@@ -142,22 +152,26 @@ class _Import:
         return result
 
     def _write(self, missing: list[Any], hidden: list[Any], configs: dict[str, dict[str, Any]]) -> None:
-        for each in missing:
-            with self._noting_refusal(_name(each), each["subject"]):
-                if stopped := self._stopped & {each["subject"], *(subject for subject, _ in referenced_by(each))}:
+        for version in missing:
+            with self._noting_refusal(_name(version), version["subject"]):
+                if stopped := self._stopped & {version["subject"], *(subject for subject, _ in referenced_by(version))}:
                     raise RegistryError(f"it waits for the conflict of {min(stopped)}", 409)
-                self._add(each)
-                self._result.added.append(_name(each))
-        for each in reversed(hidden):  # a version goes before those that it refers to
-            with self._noting_refusal(f"the soft delete of {_name(each)}"):
-                if each["subject"] not in self._stopped:
-                    delete(self._client, each["subject"], each["version"], permanent=False)
+                self._add(version)
+                self._result.added.append(_name(version))
+        for version in reversed(hidden):  # a version goes before those that it refers to
+            with self._noting_refusal(f"the soft delete of {_name(version)}"):
+                if version["subject"] not in self._stopped:
+                    delete(self._client, version["subject"], version["version"], permanent=False)
         for name, changes in configs.items():
             for key, value in changes.items():  # one by one, so that a refused setting does not cost the others
                 with self._noting_refusal(f"the setting {key} of {_owner(name)}"):
                     body = {"compatibility" if key == "compatibilityLevel" else key: value}
                     self._client.request("PUT", setting_path("config", name), body)
-        taken = {(context_of(each["subject"]), each["id"]) for each in missing if each["subject"] not in self._stopped}
+        taken = {
+            (context_of(version["subject"]), version["id"])
+            for version in missing
+            if version["subject"] not in self._stopped
+        }
         for context, highest in self._export.highest_ids.items():
             if highest > self._there.highest_ids.get(context, 0) and (context, highest) not in taken:
                 self._use_up_id(context + PLACEHOLDER, highest)
@@ -173,11 +187,11 @@ class _Import:
             self._stopped.update(stops)
 
     def _verify(self, missing: list[Any], there: Export) -> None:
-        has = {place_of(each): each for each in there.versions}
-        for each in (each for each in missing if each["subject"] not in self._stopped):
-            kept = has.get(place_of(each))
-            if not kept or _identity(kept) != _identity(each) or each.get("guid") not in (None, kept.get("guid")):
-                self._result.conflicts.append(f"{_name(each)}: the registry has changed its text, id or GUID")
+        has = {place_of(version): version for version in there.versions}
+        for version in (version for version in missing if version["subject"] not in self._stopped):
+            kept = has.get(place_of(version))
+            if not kept or _identity(kept) != _identity(version) or version.get("guid") not in (None, kept.get("guid")):
+                self._result.conflicts.append(f"{_name(version)}: the registry has changed its text, id or GUID")
 
     def _add(self, version: dict[str, Any]) -> None:
         body = {name: value for name, value in version.items() if name not in ("subject", "deleted")}
@@ -191,7 +205,10 @@ class _Import:
                 self._client.request("DELETE", setting_path("mode", name))
 
     def _use_up_id(self, subject: str, highest: int) -> None:
-        """The API has no request for this, so a schema gets the id and is then deleted permanently."""
+        """Makes sure that the registry never assigns this id.
+
+        The API has no request for this, so a schema gets the id and is then deleted permanently.
+        """
         self._set_mode(subject, _IMPORT)
         try:
             self._add({"subject": subject, "version": 1, "id": highest, "schema": placeholder_text(highest)})
@@ -203,7 +220,8 @@ class _Import:
 
     def _config_changes(self, name: str) -> dict[str, Any]:
         """Settings of the registry or of a context stay if they would apply to other subjects, too."""
-        wanted, has = self._export.configs.get(name, {}), self._there.configs.get(name, {})
+        wanted = self._export.configs.get(name, {})
+        has = self._there.configs.get(name, {})
         if self._follows:  # `strict` is Klamm's own, so another registry cannot have it
             wanted = dict.fromkeys(has.keys() - {"strict"}) | wanted
         changes = {
@@ -220,7 +238,9 @@ class _Import:
         return changes
 
     def _final_mode(self, name: str) -> str | None:
-        wanted, has, is_subject = self._export.modes.get(name), self._there.modes.get(name), name != context_of(name)
+        wanted = self._export.modes.get(name)
+        has = self._there.modes.get(name)
+        is_subject = name != context_of(name)
         has = None if is_subject and has == _IMPORT else has
         if self._follows and is_subject:
             return None if wanted == _IMPORT else wanted
@@ -235,14 +255,17 @@ class _Import:
 
 
 def _meaning(name: str, key: str, value: object) -> object:
-    """None for a global setting that has its default. Elsewhere, even that value overrides another."""
+    """Returns the value, or None for a global setting that has its default.
+
+    Elsewhere, even that value overrides another.
+    """
     return None if not name and (value == _DEFAULT_CONFIG[key] if key in _DEFAULT_CONFIG else not value) else value
 
 
 def _in_order(export: Export) -> list[dict[str, Any]]:
-    """Each version after those that it refers to, and if possible after the earlier ones of its subject."""
-    versions = {place_of(each): each for each in sorted(export.versions, key=place_of)}
-    needs = {place: referenced_by(each) for place, each in versions.items()}
+    """Returns each version after those that it refers to, and if possible after the earlier ones of its subject."""
+    versions = {place_of(version): version for version in sorted(export.versions, key=place_of)}
+    needs = {place: referenced_by(version) for place, version in versions.items()}
     earlier = {after: [before] for before, after in pairwise(versions) if before[0] == after[0]}
     for graph in ({place: needs[place] + earlier.get(place, []) for place in needs}, needs):
         try:

@@ -86,7 +86,8 @@ def verify_topic(
 
     def verify_batch() -> None:
         nonlocal count
-        keys, values = decode_all(resolver, sandbox, batch, "key"), decode_all(resolver, sandbox, batch, "value")
+        keys = decode_all(resolver, sandbox, batch, "key")
+        values = decode_all(resolver, sandbox, batch, "value")
         for record, key, value in zip(batch, keys, values, strict=True):
             for misfit in (_misfit(record, "key", key, has_key_subject), _misfit(record, "value", value, True)):
                 if misfit is not None:

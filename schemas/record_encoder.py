@@ -25,7 +25,7 @@ class Encoder(NamedTuple):
     def encode(self, texts: Sequence[bytes]) -> list[Encoded]:
         """Returns the bytes for each JSON text, or why it does not fit the schema."""
         results = self.sandbox.encode([Job(self.schema, text, self.message) for text in texts])
-        return [each if each.problem else Encoded(frame(self.schema_id, each.data)) for each in results]
+        return [encoded if encoded.problem else Encoded(frame(self.schema_id, encoded.data)) for encoded in results]
 
 
 class ChosenSchema(NamedTuple):
@@ -37,7 +37,9 @@ class ChosenSchema(NamedTuple):
 
 
 def choose_schema(client: RegistryClient, subject: str, choice: str | None) -> ChosenSchema | None:
-    """`choice` is "latest", an id, or a source, which is registered. None means the latest version if there is one.
+    """Returns the schema with which to write records.
+
+    `choice` is "latest", an id, or a source, which is registered. None means the latest version if there is one.
 
     :raises RegistryError: there is no such schema, or the registry refuses it
     """
@@ -53,4 +55,4 @@ def choose_schema(client: RegistryClient, subject: str, choice: str | None) -> C
         return ChosenSchema(int(choice), Resolver(client).schema(int(choice), subject))
     schema = read_source(choice, SourceOptions(is_open=lambda: is_open(client, subject)))
     done = register(client, subject, Draft(schema))
-    return ChosenSchema(done[-1].id, schema, tuple(warning for each in done for warning in each.warnings))
+    return ChosenSchema(done[-1].id, schema, tuple(warning for registered in done for warning in registered.warnings))

@@ -68,7 +68,7 @@ def parse_urls(text: str) -> list[str]:
 
     :raises ValueError: one is not valid; the message does not quote it
     """
-    urls = [each.strip().rstrip("/") for each in text.split(",")]
+    urls = [url.strip().rstrip("/") for url in text.split(",")]
     for url in urls:
         try:
             parts = urlsplit(url)
@@ -81,7 +81,7 @@ def parse_urls(text: str) -> list[str]:
 
 
 def is_private(url: str) -> bool:
-    """True if nobody on the network can read what is sent there: it uses TLS, or stays on this machine."""
+    """Returns True if nobody on the network can read what is sent there: it uses TLS, or stays on this machine."""
     parts = urlsplit(url)
     try:
         return parts.scheme == "https" or parts.hostname == "localhost" or _is_loopback(parts.hostname or "")
@@ -100,7 +100,7 @@ def path_of(*parts: object) -> str:
 
 @contextmanager
 def expected_shape() -> Iterator[None]:
-    """For code that reads a response.
+    """Translates the errors of code that reads a malformed response.
 
     :raises RegistryError: the response lacks a field, or has a wrong type
     """
@@ -138,11 +138,11 @@ class RegistryClient:
         return f"the registry at {','.join(map(without_login, self._urls))}"
 
     def get(self, path: str, **query: object) -> Any:
-        """See `request`."""
+        """Sends a GET request, as `request` describes."""
         return self.request("GET", path, None, **query)
 
     def find(self, path: str, **query: object) -> Any:
-        """Like `get`, but returns None if there is no such thing."""
+        """Works like `get`, but returns None if there is no such thing."""
         try:
             return self.get(path, **query)
         except RegistryError as error:
@@ -159,7 +159,8 @@ class RegistryClient:
         if given:
             path += "?" + urlencode({name: "true" if value is True else value for name, value in given.items()})
         content = None if body is None else json.dumps(body).encode()
-        first, count = self._first, len(self._urls)
+        first = self._first
+        count = len(self._urls)
         for step in range(count):
             try:
                 return self._ask(self._urls[(first + step) % count], method, path, content)
@@ -171,15 +172,15 @@ class RegistryClient:
 
     def problems(self) -> list[str]:
         """Asks every instance whether it can serve. Returns a reason for each that cannot."""
-        found = []
+        problems = []
         for url in self._urls:
             try:
                 self._check_ready(url)
             except RegistryUnavailableError as error:
-                found.append(str(error))
+                problems.append(str(error))
             except RegistryError as error:
-                found.append(f"it is not known whether the schema registry can serve: {error}")
-        return found
+                problems.append(f"it is not known whether the schema registry can serve: {error}")
+        return problems
 
     def _check_ready(self, url: str) -> None:
         try:
@@ -207,8 +208,10 @@ class RegistryClient:
         return document
 
     def _exchange(self, url: str, method: str, path: str, content: bytes | None) -> tuple[int, bytes]:
-        parts, timeout_s = urlsplit(url), self.settings.timeout_s
-        host, port = str(parts.hostname), parts.port or _PORTS[parts.scheme]
+        parts = urlsplit(url)
+        timeout_s = self.settings.timeout_s
+        host = str(parts.hostname)
+        port = parts.port or _PORTS[parts.scheme]
         connection = (
             http.client.HTTPSConnection(host, port, timeout=timeout_s, context=self._tls)
             if parts.scheme == "https"
@@ -245,7 +248,9 @@ class RegistryClient:
 
 def printable(text: str) -> str:
     """Escapes the characters with which a text from a registry could control a terminal."""
-    return "".join(each if each.isprintable() or each in "\n\t" else ascii(each)[1:-1] for each in text)
+    return "".join(
+        character if character.isprintable() or character in "\n\t" else ascii(character)[1:-1] for character in text
+    )
 
 
 def without_login(url: str) -> str:

@@ -29,7 +29,8 @@ def with_login(
     :param own: the registry that belongs to the login
     :param login: the SDK's `SecurityArguments`; by default, those in the file of KLAMM_CLIENT_CONFIG
     """
-    urls, login = parse_urls(url), settings_in_file() if login is None else login
+    urls = parse_urls(url)
+    login = settings_in_file() if login is None else login
     is_own = own is not None and addresses(url) <= addresses(own)
     settings = RegistrySettings(
         url=url,
@@ -49,7 +50,7 @@ def with_login(
         )
     if not all(map(is_private, urls)):
         return replace(settings, login_advice="a password is never sent over plain HTTP to another machine; use https")
-    if logins := {(each.username, each.password or "") for each in map(urlsplit, urls) if each.username}:
+    if logins := {(parts.username, parts.password or "") for parts in map(urlsplit, urls) if parts.username}:
         if len(logins) > 1:
             raise ValueError("all URLs of a registry must have the same login")
         [(user, password)] = logins

@@ -40,24 +40,27 @@ class Version(NamedTuple):
 
 def context_of(subject: str) -> str:
     """Returns ":.shop:" for ":.shop:orders-value", and "" for a subject of the default context."""
-    found = _CONTEXT.match(subject)
-    return found[0] if found and found[0] != ":.:" else ""
+    match = _CONTEXT.match(subject)
+    return match[0] if match and match[0] != ":.:" else ""
 
 
 def qualified(subject: str, context: str) -> str:
-    """A reference that names no context means that of the schema which has it."""
+    """Adds the context to a subject that names none, because a reference inherits the context of its schema."""
     return subject if _CONTEXT.match(subject) else context + subject
 
 
 def is_in_context_of(subject: str, document: Mapping[str, Any]) -> bool:
-    """False if the registry has answered a request for this subject from another context."""
+    """Returns False if the registry has answered a request for this subject from another context."""
     return context_of(document.get("subject") or subject) == context_of(subject)
 
 
 def references_in(document: Mapping[str, Any]) -> tuple[Reference, ...]:
     """Reads the references of a response."""
     listed = document.get("references") or ()
-    return tuple(Reference(str(each["name"]), str(each["subject"]), _number(each["version"])) for each in listed)
+    return tuple(
+        Reference(str(reference["name"]), str(reference["subject"]), _number(reference["version"]))
+        for reference in listed
+    )
 
 
 def get_version(client: RegistryClient, subject: str, version: int | str = "latest") -> Version:
@@ -66,10 +69,11 @@ def get_version(client: RegistryClient, subject: str, version: int | str = "late
     :raises RegistryError: there is none, or the registry does not answer
     """
     with expected_shape():
-        found = client.get(path_of("subjects", subject, "versions", version), deleted=isinstance(version, int))
-        subject, references = str(found.get("subject") or subject), references_in(found)
-        schema = Schema(_type_of(found), _text_of(found), get_imports(client, references, context_of(subject)))
-        return Version(subject, _number(found["version"]), _number(found["id"]), schema, references)
+        document = client.get(path_of("subjects", subject, "versions", version), deleted=isinstance(version, int))
+        subject = str(document.get("subject") or subject)
+        references = references_in(document)
+        schema = Schema(_type_of(document), _text_of(document), get_imports(client, references, context_of(subject)))
+        return Version(subject, _number(document["version"]), _number(document["id"]), schema, references)
 
 
 def get_imports(
@@ -80,7 +84,7 @@ def get_imports(
     :param serialized: get Protobuf schemas as descriptors, which need no compiler
     :raises RegistryError: one is missing, or they are too many or too long
     """
-    found: dict[str, str] = {}
+    texts: dict[str, str] = {}
     seen: set[str] = set()
 
     def add(reference: Reference, context: str) -> None:
@@ -92,16 +96,16 @@ def get_imports(
         subject = qualified(reference.subject, context)
         path = path_of("subjects", subject, "versions", reference.version)
         document = client.get(path, deleted=True)
-        for each in references_in(document):
-            add(each, context_of(subject))
-        found[reference.name] = _descriptor(client, path, document, deleted=True) if serialized else _text_of(document)
-        if sum(map(len, found.values())) > SCHEMA_CHARACTERS_MAX:
+        for inner in references_in(document):
+            add(inner, context_of(subject))
+        texts[reference.name] = _descriptor(client, path, document, deleted=True) if serialized else _text_of(document)
+        if sum(map(len, texts.values())) > SCHEMA_CHARACTERS_MAX:
             raise RegistryError("the references of the schema are too long")
 
     with expected_shape():
         for reference in references:
             add(reference, context)
-    return tuple(Import(*each) for each in found.items())
+    return tuple(Import(*pair) for pair in texts.items())
 
 
 class Resolver:
@@ -136,21 +140,21 @@ class Resolver:
         :raises RegistryError: there is none (status 404), or the registry does not answer. It is not asked for the same
             id again for `RETRY_AFTER_S`.
         """
-        if (found := self.cached(schema_id, subject)) is not None:
-            return found
+        if (cached := self.cached(schema_id, subject)) is not None:
+            return cached
         key = _key(schema_id, subject)
         self._admit(key)
         try:
             with expected_shape():
-                found = self._look_up(*key)
+                cached = self._look_up(*key)
         except RegistryError as error:
             with self._lock:
                 self._failures[key] = self._now_s(), error.with_traceback(None)
                 if len(self._failures) > CACHED_MAX:
                     self._failures.popitem(last=False)
             raise
-        self._keep(key, found)
-        return found
+        self._keep(key, cached)
+        return cached
 
     def _admit(self, key: _Key) -> None:
         now_s = self._now_s()
@@ -185,7 +189,7 @@ class Resolver:
         return Schema(_type_of(document), _descriptor(self._client, path, document, subject=subject), imports)
 
     def _context(self, path: str, schema_id: SchemaId, subject: str | None) -> str:
-        """The context in which the registry has found an id. The response with the schema need not say it."""
+        """Returns the context in which the registry has found an id. The response with the schema need not say it."""
         if isinstance(schema_id, int):
             subjects = self._client.find(f"{path}/subjects", subject=subject, deleted=True)
             return context_of(subjects[0] if subjects else subject or "")
@@ -198,11 +202,11 @@ def _key(schema_id: SchemaId, subject: str | None) -> _Key:
 
 
 def _length(schema: Schema) -> int:
-    return len(schema.text) + sum(len(each.text) for each in schema.imports)
+    return len(schema.text) + sum(len(imported.text) for imported in schema.imports)
 
 
 def _descriptor(client: RegistryClient, path: str, document: Mapping[str, Any], **query: object) -> str:
-    """The text of a response, or for Protobuf its descriptor."""
+    """Returns the text of a response, or for Protobuf its descriptor."""
     if _type_of(document) is SchemaType.PROTOBUF:
         try:
             document = client.get(path, **query, format="serialized")

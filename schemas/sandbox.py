@@ -85,7 +85,9 @@ class BlockingSandbox:
 
     def compare(self, new: Schema, old: Schema, direction: Direction, *, lenient: bool = False) -> list[Difference]:
         """Returns the incompatible changes and the hazards."""
-        return [Difference(*each) for each in self._call("compare", [new, old], direction=direction, lenient=lenient)]
+        return [
+            Difference(*fields) for fields in self._call("compare", [new, old], direction=direction, lenient=lenient)
+        ]
 
     def decode(self, jobs: Sequence[Job | tuple[Schema, bytes]]) -> list[Decoded]:
         """Returns a result for each record, in order."""
@@ -130,7 +132,7 @@ class BlockingSandbox:
         with self._changed:
             self._changed.wait_for(is_one_ready, PATIENCE_S)
             self._changed.wait_for(lambda: self._idle)
-            worker = max(self._idle, key=lambda each: each.is_started)
+            worker = max(self._idle, key=lambda idle: idle.is_started)
             self._idle.remove(worker)
         try:
             yield worker
@@ -155,7 +157,7 @@ def _until_worker_ends(worker: WorkerProcess, action: str, jobs: dict[int, Job])
         except WorkerEndedError as error:
             if not error.is_about_schema:
                 return results | {place: ("", f"it {error}")}
-            alike = (other for other, each in jobs.items() if each.schema == job.schema)
+            alike = (other for other, other_job in jobs.items() if other_job.schema == job.schema)
             return dict.fromkeys(alike, ("", f"its schema {error}")) | results
     return results
 

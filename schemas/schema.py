@@ -21,7 +21,7 @@ PLACEHOLDER: Final = "_klamm_highest_id"
 
 
 def placeholder_text(schema_id: int) -> str:
-    """The schema with which an import uses up an id. No record has it, so another import may take that id."""
+    """Returns the schema with which an import uses up an id. No record has it, so another import may take that id."""
     return f'{{"type":"fixed","name":"{PLACEHOLDER}_{schema_id}","size":1}}'
 
 
@@ -101,7 +101,7 @@ LEVELS: Final = (*_DIRECTIONS, "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FUL
 
 
 def directions_of(level: str) -> tuple[Direction, ...]:
-    """What a level of compatibility asks for. An unknown one asks for both."""
+    """Returns what a level of compatibility asks for. An unknown one asks for both."""
     return _DIRECTIONS.get(level.removesuffix("_TRANSITIVE"), _DIRECTIONS["FULL"])
 
 

@@ -64,8 +64,8 @@ def read_source(source: str, options: SourceOptions) -> Schema:
 
 
 def imported_names(text: str) -> list[str]:
-    """The files that a .proto file or its descriptor imports itself, apart from those that are built in."""
-    names = _imports_of_descriptor(text) or [found[1] for found in _IMPORT.finditer(text) if found[1] is not None]
+    """Returns the files that a .proto file or its descriptor imports itself, apart from those that are built in."""
+    names = _imports_of_descriptor(text) or [match[1] for match in _IMPORT.finditer(text) if match[1] is not None]
     return [name for name in dict.fromkeys(names) if not name.startswith(BUILT_IN_FOLDERS)]
 
 
@@ -82,19 +82,19 @@ def _imports_of_descriptor(text: str) -> list[str]:
 
 
 def _read_imports(text: str, folders: Sequence[Path], provided: Sequence[str]) -> tuple[Import, ...]:
-    found: dict[str, str] = {}
+    texts: dict[str, str] = {}
 
     def add(text: str, chain: tuple[str, ...]) -> None:
         for name in imported_names(text):
             if name in chain:
                 raise InvalidSchemaError(f"the imports form a cycle: {' -> '.join((*chain, name))}")
-            if name not in found and name not in provided:
+            if name not in texts and name not in provided:
                 imported = _find(name, folders).read_text(encoding="utf-8-sig")
                 add(imported, (*chain, name))
-                found[name] = imported
+                texts[name] = imported
 
     add(text, ())
-    return tuple(Import(*each) for each in found.items())
+    return tuple(Import(*pair) for pair in texts.items())
 
 
 def _find(name: str, folders: Sequence[Path]) -> Path:

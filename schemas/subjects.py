@@ -65,7 +65,7 @@ class Summary(NamedTuple):
 
 def list_subjects(client: RegistryClient, *, deleted: bool = False) -> list[Summary]:
     """Returns the subjects of all contexts, by name. With `deleted`, also what is soft-deleted."""
-    found = []
+    summaries = []
     with expected_shape():
         for subject in sorted(client.get("/subjects", deleted=deleted)):
             path = path_of("subjects", subject, "versions")
@@ -74,15 +74,15 @@ def list_subjects(client: RegistryClient, *, deleted: bool = False) -> list[Summ
             if live or gone:  # or else it was deleted just now
                 last = client.get(path + path_of((live or gone)[-1]), deleted=True)
                 kind = SchemaType[last.get("schemaType") or "AVRO"]
-                found.append(Summary(subject, live, gone, int(last["id"]), kind.value))
-    return found
+                summaries.append(Summary(subject, live, gone, int(last["id"]), kind.value))
+    return summaries
 
 
 def suggestion(client: RegistryClient, subject: str) -> str:
     """Returns a question that names the subject which was probably meant, or "" if this one exists or none is close."""
     try:
         with expected_shape():
-            names = [str(each) for each in client.get("/subjects")]
+            names = [str(name) for name in client.get("/subjects")]
     except RegistryError:  # not every user may list them
         return ""
     if subject in names:
@@ -93,7 +93,7 @@ def suggestion(client: RegistryClient, subject: str) -> str:
 
 def register(client: RegistryClient, subject: str, draft: Draft, *, normalize: bool = False) -> list[Registered]:
     """Registers each import under its path, as serializers do, and then the schema, whose result is the last one."""
-    known = {each.name: each for each in draft.references}
+    known = {reference.name: reference for reference in draft.references}
     done = []
     for name, text in draft.schema.imports:
         done.append(_register(client, context_of(subject) + name, _import_body(text, known), normalize))
@@ -139,8 +139,8 @@ def _register(client: RegistryClient, subject: str, body: dict[str, Any], normal
 
 def _look_up(client: RegistryClient, subject: str, body: dict[str, Any], normalize: bool = False) -> int | None:
     try:
-        found = client.request("POST", path_of("subjects", subject), body, normalize=normalize)
-        return int(found["version"]) if is_in_context_of(subject, found) else None
+        response = client.request("POST", path_of("subjects", subject), body, normalize=normalize)
+        return int(response["version"]) if is_in_context_of(subject, response) else None
     except RegistryError as error:
         if error.status != 404:
             raise
@@ -148,7 +148,7 @@ def _look_up(client: RegistryClient, subject: str, body: dict[str, Any], normali
 
 
 def _body(schema_type: SchemaType, text: str, references: Sequence[Reference]) -> dict[str, Any]:
-    return {"schemaType": schema_type, "schema": text, "references": [each._asdict() for each in references]}
+    return {"schemaType": schema_type, "schema": text, "references": [reference._asdict() for reference in references]}
 
 
 def _import_body(text: str, known: Mapping[str, Reference]) -> dict[str, Any]:
@@ -164,7 +164,7 @@ def _main_body(draft: Draft, known: Mapping[str, Reference]) -> dict[str, Any]:
 def complete_schema(client: RegistryClient, subject: str, draft: Draft) -> Schema:
     """Returns the schema with the texts of its references, too."""
     registered = get_imports(client, draft.references, context_of(subject))
-    local = [each for each in draft.schema.imports if each.name not in dict(registered)]
+    local = [imported for imported in draft.schema.imports if imported.name not in dict(registered)]
     return replace(draft.schema, imports=(*registered, *local))
 
 
@@ -178,15 +178,15 @@ def check(client: RegistryClient, sandbox: BlockingSandbox, subject: str, draft:
         verdict = Verdict(str(get_config(client, subject)["compatibilityLevel"]))
         verdict.is_first = not client.find(path_of("subjects", subject, "versions"))
         known = _check_imports(client, sandbox, context_of(subject), draft, verdict)
-        is_asked = all(each.name in known for each in draft.schema.imports)
+        is_asked = all(imported.name in known for imported in draft.schema.imports)
         if is_asked:
             if _look_up(client, subject, _main_body(draft, known)) is not None:
                 return verdict  # registering an old version again always succeeds
             _ask(client, subject, _main_body(draft, known), verdict)
         if not is_asked or (strict and verdict.is_accepted(strict=True)):
-            found = _compare_here(client, sandbox, subject, draft)
-            verdict.problems += found.problems
-            verdict.warnings += found.warnings
+            local_verdict = _compare_here(client, sandbox, subject, draft)
+            verdict.problems += local_verdict.problems
+            verdict.warnings += local_verdict.warnings
         return verdict
 
 
@@ -194,26 +194,31 @@ def _check_imports(
     client: RegistryClient, sandbox: BlockingSandbox, context: str, draft: Draft, verdict: Verdict
 ) -> dict[str, Reference]:
     """Returns those that are registered. Each of the others would become a new version of its own subject."""
-    known = {each.name: each for each in draft.references}
+    known = {reference.name: reference for reference in draft.references}
     for name, text in draft.schema.imports:
         can_be_there = set(imported_names(text)) <= known.keys()
         if can_be_there and (version := _look_up(client, context + name, _import_body(text, known))):
             known[name] = Reference(name, name, version)
             continue
-        found = _compare_here(client, sandbox, context + name, _draft_of_import(draft, text))
-        verdict.problems += [f"{name}: {each}" for each in found.problems]
-        verdict.warnings += [f"{name}: {each}" for each in found.warnings]
+        import_verdict = _compare_here(client, sandbox, context + name, _draft_of_import(draft, text))
+        verdict.problems += [f"{name}: {problem}" for problem in import_verdict.problems]
+        verdict.warnings += [f"{name}: {warning}" for warning in import_verdict.warnings]
     return known
 
 
 def _draft_of_import(draft: Draft, text: str) -> Draft:
-    """Has only the files that this one leads to. Otherwise it would find types that it lacks once it is registered."""
+    """Returns the draft for an imported file, with only the files that it leads to.
+
+    Otherwise it would find types that it lacks once it is registered.
+    """
     needed = set(imported_names(text))
-    for each in reversed(draft.schema.imports):
-        if each.name in needed:
-            needed.update(imported_names(each.text))
-    schema = Schema(SchemaType.PROTOBUF, text, tuple(each for each in draft.schema.imports if each.name in needed))
-    return Draft(schema, tuple(each for each in draft.references if each.name in needed))
+    for imported in reversed(draft.schema.imports):
+        if imported.name in needed:
+            needed.update(imported_names(imported.text))
+    schema = Schema(
+        SchemaType.PROTOBUF, text, tuple(imported for imported in draft.schema.imports if imported.name in needed)
+    )
+    return Draft(schema, tuple(reference for reference in draft.references if reference.name in needed))
 
 
 def _ask(client: RegistryClient, subject: str, body: dict[str, Any], verdict: Verdict) -> None:
@@ -230,11 +235,13 @@ def _ask(client: RegistryClient, subject: str, body: dict[str, Any], verdict: Ve
 
 
 def _compare_here(client: RegistryClient, sandbox: BlockingSandbox, subject: str, draft: Draft) -> Verdict:
-    config, new = get_config(client, subject), complete_schema(client, subject, draft)
+    config = get_config(client, subject)
+    new = complete_schema(client, subject, draft)
     level = str(config["compatibilityLevel"])
     numbers = sorted(client.find(path_of("subjects", subject, "versions")) or ())
-    earlier = [get_version(client, subject, each).schema for each in numbers[0 if _TRANSITIVE in level else -1 :]]
-    lenient, validate = config.get("compatibilityPolicy") == "LENIENT", config.get("validateNewSchemas") is not False
+    earlier = [get_version(client, subject, number).schema for number in numbers[0 if _TRANSITIVE in level else -1 :]]
+    lenient = config.get("compatibilityPolicy") == "LENIENT"
+    validate = config.get("validateNewSchemas") is not False
     verdict = compare(sandbox, new, earlier, level, lenient=lenient, validate=validate)
     return Verdict(level, verdict.problems + verdict.warnings) if config.get("strict") else verdict
 
@@ -268,12 +275,12 @@ def compare(
 
 
 def setting_path(kind: str, subject: str | None) -> str:
-    """The path of the "config" or "mode" of a subject or a context, or of the global one."""
+    """Returns the path of the "config" or "mode" of a subject or a context, or of the global one."""
     return path_of(kind, subject) if subject else path_of(kind)
 
 
 def get_config(client: RegistryClient, subject: str | None) -> dict[str, Any]:
-    """The settings that apply to a subject, wherever they are set."""
+    """Returns the settings that apply to a subject, wherever they are set."""
     with expected_shape():
         inherited = client.get("/config")
         own = client.find(setting_path("config", subject), defaultToGlobal=True) if subject else None

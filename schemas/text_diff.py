@@ -25,7 +25,7 @@ class DiffLine(NamedTuple):
 
 
 def readable_text(schema_type: SchemaType, text: str) -> str:
-    """Avro and JSON Schema are stored in one line. Returns them with about one field in each line."""
+    """Lays out Avro and JSON Schema, which are stored in one line, with about one field in each line."""
     if schema_type is not SchemaType.PROTOBUF:
         try:
             return _laid_out(json.loads(text), 0)
@@ -41,17 +41,19 @@ def diff_lines(old: str, new: str, context: int | None = 3) -> list[DiffLine]:
     """
     if old == new:
         return []
-    before, after = old.splitlines(), new.splitlines()
+    before = old.splitlines()
+    after = new.splitlines()
     lines: list[DiffLine] = []
     # A field that is added at the end gives the one before it a comma, which is no change.
-    for tag, start, end, new_start, new_end in _changes(*([x.rstrip(",") for x in each] for each in (before, after))):
+    for tag, start, end, new_start, new_end in _changes(*([x.rstrip(",") for x in side] for side in (before, after))):
         if tag != "equal":
             lines += [DiffLine("-", line) for line in before[start:end]]
             lines += [DiffLine("+", line) for line in after[new_start:new_end]]
             continue
         same = [DiffLine(" ", line) for line in after[new_start:new_end]]
         if context is not None:
-            head, tail = context * bool(start or new_start), context * (end < len(before) or new_end < len(after))
+            head = context if start or new_start else 0
+            tail = context if end < len(before) or new_end < len(after) else 0
             if (hidden := len(same) - head - tail) > 1:
                 same[head : head + hidden] = [DiffLine("@", f"... {hidden} unchanged lines")]
         lines += same
@@ -62,11 +64,12 @@ def _changes(before: list[str], after: list[str]) -> list[tuple[str, int, int, i
     shorter = min(len(before), len(after))
     head = next((at for at in range(shorter) if before[at] != after[at]), shorter)
     tail = next((at for at in range(shorter - head) if before[-1 - at] != after[-1 - at]), shorter - head)
-    end, new_end = len(before) - tail, len(after) - tail
+    end = len(before) - tail
+    new_end = len(after) - tail
     middle: list[tuple[str, int, int, int, int]] = [("replace", head, end, head, new_end)]
     if (end - head) * (new_end - head) <= _COMPARED_PAIRS_MAX:
-        found = SequenceMatcher(None, before[head:end], after[head:new_end]).get_opcodes()
-        middle = [(tag, head + a, head + b, head + c, head + d) for tag, a, b, c, d in found]
+        opcodes = SequenceMatcher(None, before[head:end], after[head:new_end]).get_opcodes()
+        middle = [(tag, head + a, head + b, head + c, head + d) for tag, a, b, c, d in opcodes]
     return [("equal", 0, head, 0, head), *middle, ("equal", end, len(before), new_end, len(after))]
 
 
@@ -77,10 +80,10 @@ def _laid_out(value: Any, depth: int, key: str = "") -> str:
         return key + flat
     if isinstance(value, dict):
         items = [
-            _laid_out(each, depth + 1, f"{json.dumps(name, ensure_ascii=False)}: ") for name, each in value.items()
+            _laid_out(member, depth + 1, f"{json.dumps(name, ensure_ascii=False)}: ") for name, member in value.items()
         ]
     else:
-        items = [_laid_out(each, depth + 1) for each in value]
+        items = [_laid_out(element, depth + 1) for element in value]
     indent = "  " * depth
     return f"{key}{flat[0]}\n" + ",\n".join(f"{indent}  {item}" for item in items) + f"\n{indent}{flat[-1]}"
 

@@ -27,12 +27,12 @@ class Framed(NamedTuple):
 
 
 def subject_of(topic: str, part: Part) -> str:
-    """The subject that serializers use by default."""
+    """Returns the subject that serializers use by default."""
     return f"{topic}-{part}"
 
 
 def header_name(part: Part) -> str:
-    """The header that may have the GUID."""
+    """Returns the header that may have the GUID."""
     return f"__{part}_schema_id"
 
 
@@ -48,7 +48,7 @@ def unframe(content: bytes | None, headers: Sequence[tuple[str, bytes | None]], 
     if not headers:
         return _with_id(content, b"")
     name = header_name(part)
-    header = next((value for each, value in reversed(headers) if each == name), None) or b""
+    header = next((value for header, value in reversed(headers) if header == name), None) or b""
     if len(header) >= _GUID_END and header[0] == 1:
         return Framed(str(UUID(bytes=header[1:_GUID_END])), header[_GUID_END:] + content)
     return _with_id(header, content) or _with_id(content, b"")

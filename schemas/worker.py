@@ -61,8 +61,8 @@ class _Worker:
         if action == "render":
             return functions.render(schemas[0], arguments["form"])
         new, old = schemas
-        found = functions.compare(new, old, Direction(arguments["direction"]), lenient=arguments["lenient"])
-        return [astuple(each) for each in found]
+        differences = functions.compare(new, old, Direction(arguments["direction"]), lenient=arguments["lenient"])
+        return [astuple(difference) for difference in differences]
 
     def _new_codec(self, schema: Schema, message: str) -> Codec:
         try:

@@ -26,7 +26,7 @@ _FOLDER_PREFIX: Final = f"klamm-schemas-{os.urandom(8).hex()}-"  # the same in a
 
 
 def can_fork() -> bool:
-    """Whether workers have a guard."""
+    """Returns whether workers have a guard."""
     return hasattr(os, "fork")
 
 
@@ -66,7 +66,7 @@ def folder_for_request() -> Iterator[None]:
 
 
 def end_descendants(pid: int) -> None:
-    """For systems without groups of processes."""
+    """Kills the descendants of a process, on systems without process groups."""
     import psutil
 
     with contextlib.suppress(psutil.Error):
@@ -76,18 +76,21 @@ def end_descendants(pid: int) -> None:
 
 
 def processor_s(pid: int) -> float | None:
-    """The processor time of a process and its descendants, or None if one of them has just ended."""
+    """Returns the processor time of a process and its descendants, or None if one of them has just ended."""
     import psutil
 
     try:
         process = psutil.Process(pid)
-        return sum(sum(each.cpu_times()[:4]) for each in (process, *process.children(recursive=True)))
+        return sum(sum(member.cpu_times()[:4]) for member in (process, *process.children(recursive=True)))
     except psutil.Error:
         return None
 
 
 def _limit_memory() -> bool:
-    """Children inherit the limits. macOS refuses or ignores the one on memory."""
+    """Limits the memory of this process, and returns False if the system refuses.
+
+    Children inherit the limits. macOS refuses or ignores the one on memory.
+    """
     import resource
 
     try:
@@ -123,7 +126,9 @@ def _is_too_large(pid: int) -> bool:
 
     try:
         worker = psutil.Process(pid)
-        return sum(each.memory_info().rss for each in (worker, *worker.children(recursive=True))) > MEMORY_BYTES_MAX
+        return (
+            sum(process.memory_info().rss for process in (worker, *worker.children(recursive=True))) > MEMORY_BYTES_MAX
+        )
     except psutil.Error:  # a child has just ended
         return False
 

@@ -104,9 +104,13 @@ class WorkerProcess:
             self._step = response
 
     def _next_line(self) -> bytes:
-        """Processor time counts from the first look at it, so that a quick step needs none."""
+        """Waits for the worker's next line.
+
+        Processor time counts from the first look at it, so that a quick step needs none.
+        """
         seconds_max = {"start": math.inf, "schema": SCHEMA_S_MAX, "record": RECORD_S_MAX}[self._step]
-        process, first_s = self._process, math.inf
+        process = self._process
+        first_s = math.inf
         for _ in range(math.ceil(WAIT_S_MAX / _LOOK_S)):
             with contextlib.suppress(queue.Empty):
                 return self._lines.get(timeout=_LOOK_S)

@@ -33,7 +33,7 @@ def check(schema: Schema) -> Forms:
 
 
 def render(schema: Schema, form: str) -> str:
-    """With the form "resolved", the text includes the types that the schema refers to."""
+    """Returns the text of a schema. With the form "resolved", the text includes the types that the schema refers to."""
     if form == WELL_FORMED:
         parse(schema, validate=True)
     return text_of(parse(schema).root) if form.lower() == "resolved" else schema.text
@@ -45,7 +45,7 @@ def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = F
 
 
 def codec(schema: Schema, message: str = "") -> Codec:
-    """Avro has no `message`."""
+    """Returns the codec for a schema's records. Avro has no `message`."""
     from .records import AvroCodec  # only records need fastavro
 
     return AvroCodec(parse(schema).root)

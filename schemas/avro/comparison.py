@@ -17,15 +17,15 @@ def differences(new: Type, old: Type, direction: Direction) -> list[Difference]:
     """Returns the differences between two versions. One of them is incompatible exactly if Java's check fails."""
     reader, writer = (new, old) if direction is Direction.BACKWARD else (old, new)
     walk = _Walk(reader, is_reader_new=direction is Direction.BACKWARD)
-    found = list(dict.fromkeys(walk.types(reader, writer, new.root_path)))
+    distinct = list(dict.fromkeys(walk.types(reader, writer, new.root_path)))
     if can_read(reader, writer):
         # Java's check accepts any branch of a union that fits, even if no reader would pick that one.
-        found = [replace(each, is_incompatible=False) for each in found]
+        distinct = [replace(difference, is_incompatible=False) for difference in distinct]
     if walk.generated_defaults and text_of(new, has_defaults=False) == text_of(old, has_defaults=False):
         problem = "differs only in a default that looks generated, so each start of the program may add a version"
         remedy = "Give it a constant default, or none."
-        found += [Difference(path, problem, remedy, False, is_remark=True) for path in walk.generated_defaults]
-    return found
+        distinct += [Difference(path, problem, remedy, False, is_remark=True) for path in walk.generated_defaults]
+    return distinct
 
 
 class _Walk:
@@ -99,13 +99,13 @@ class _Walk:
             yield Difference(f"{path}.{name}", problem, "Remove the alias.", is_incompatible=False)
 
     def _field(self, field: Field, writer: Type, path: str) -> Iterator[Difference]:
-        found = sources(field, writer)
-        if len(found) > 1:
-            names = " and ".join(each.name for each in found)
+        candidates = sources(field, writer)
+        if len(candidates) > 1:
+            names = " and ".join(candidate.name for candidate in candidates)
             yield Difference(path, f"matches both {names} through its aliases", "Remove the alias.")
-        elif found:
-            yield from self.types(field.type, found[0].type, path)
-            if field.default != found[0].default and looks_generated(field) and looks_generated(found[0]):
+        elif candidates:
+            yield from self.types(field.type, candidates[0].type, path)
+            if field.default != candidates[0].default and looks_generated(field) and looks_generated(candidates[0]):
                 self.generated_defaults.append(path)
         elif field.default is NO_DEFAULT:
             yield self._missing_default(field, path)
@@ -127,14 +127,15 @@ class _Walk:
         return (writer, reader) if self._is_reader_new else (reader, writer)
 
 
-def _hazards(path: str, found: Iterator[tuple[str, str]]) -> list[Difference]:
-    return [Difference(path, problem, remedy, is_incompatible=False) for problem, remedy in found]
+def _hazards(path: str, hazards: Iterator[tuple[str, str]]) -> list[Difference]:
+    return [Difference(path, problem, remedy, is_incompatible=False) for problem, remedy in hazards]
 
 
 def _alias_owners(root: Type) -> dict[str, set[str]]:
-    """For each alias of a type, the full names of the types that have it."""
+    """Returns, for each alias of a type, the full names of the types that have it."""
     owners: dict[str, set[str]] = {}
-    seen, rest = {root}, [root]
+    seen = {root}
+    rest = [root]
     while rest:
         schema = rest.pop()
         for alias in schema.aliases:

@@ -26,7 +26,8 @@ def value_hazards(reader: Type, writer: Type, change: str) -> Iterator[tuple[str
     if reader.logical_type != writer.logical_type:
         yield f"{change}, but values are not converted, so they change their meaning or type", ANOTHER_FIELD
     elif reader.logical_type == "decimal":
-        (precision, scale), (written_precision, written_scale) = _digits(reader), _digits(writer)
+        precision, scale = _digits(reader)
+        written_precision, written_scale = _digits(writer)
         if scale != written_scale:
             yield f"{change}, so Java reads the decimal point in the wrong place", ANOTHER_FIELD
         elif precision != written_precision and not _is_at_least(precision, written_precision):
@@ -34,7 +35,10 @@ def value_hazards(reader: Type, writer: Type, change: str) -> Iterator[tuple[str
 
 
 def branch_hazards(first: Type, exact: Type) -> Iterator[tuple[str, str]]:
-    """Java takes the branch of a union that has the writer's very type, but fastavro the first one that fits."""
+    """Yields the problem and the remedy if readers may choose different branches of a union.
+
+    Java takes the branch of a union that has the writer's very type, but fastavro the first one that fits.
+    """
     if exact.full_name:
         problem = f"has both {first.full_name} and {exact.full_name}, which some readers mix up"
         yield problem, "Give them different names, without aliases for each other."
@@ -61,16 +65,19 @@ def default_hazards(field: Field, writer: Type) -> Iterator[tuple[str, str]]:
 
 
 def describe(schema: Type) -> str:
-    """A type with its logical type, such as `bytes (decimal 9,2)`."""
+    """Returns a type with its logical type, such as `bytes (decimal 9,2)`."""
     if schema.logical_type == "decimal":
         return "{} (decimal {},{})".format(schema, *_digits(schema))
     return f"{schema} ({schema.logical_type})" if schema.logical_type else str(schema)
 
 
 def looks_generated(field: Field) -> bool:
-    """Whether a default looks like the present time or a random id."""
-    default, schema = field.default, field.type
-    if any(each.logical_type.startswith(("date", "time", "local-time", "uuid")) for each in (schema, *schema.members)):
+    """Returns whether a default looks like the present time or a random id."""
+    default = field.default
+    schema = field.type
+    if any(
+        branch.logical_type.startswith(("date", "time", "local-time", "uuid")) for branch in (schema, *schema.members)
+    ):
         return isinstance(default, int | str)
     if isinstance(default, str):
         return bool(_GENERATED_TEXT.match(default))
@@ -81,5 +88,5 @@ def _digits(decimal: Type) -> tuple[Any, Any]:
     return decimal.properties.get("precision"), decimal.properties.get("scale", 0)
 
 
-def _is_at_least(one: Any, other: Any) -> bool:
-    return isinstance(one, int) and isinstance(other, int) and one >= other
+def _is_at_least(number: Any, other: Any) -> bool:
+    return isinstance(number, int) and isinstance(other, int) and number >= other

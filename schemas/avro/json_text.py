@@ -30,7 +30,7 @@ def read_json(text: str) -> Any:
 
 
 def write_json(value: Any) -> str:
-    """Without spaces, and with Java's spelling of numbers and escapes."""
+    """Returns JSON without spaces, and with Java's spelling of numbers and escapes."""
     match value:
         case dict():
             return "{" + ",".join(f"{write_json(key)}:{write_json(item)}" for key, item in value.items()) + "}"
@@ -39,13 +39,13 @@ def write_json(value: Any) -> str:
         case float():
             return _double(value)
     text = json.dumps(value, ensure_ascii=False)
-    return _ESCAPE.sub(lambda found: rf"\u{found[1].upper()}" if found[1] else found[0], text)
+    return _ESCAPE.sub(lambda match: rf"\u{match[1].upper()}" if match[1] else match[0], text)
 
 
-def _without_comment(found: re.Match[str]) -> str:
-    if found[1] or found[2] == "":  # a string, or a comment without an end
-        return found[0]
-    return re.sub(r"[^\n]", " ", found[0])  # errors keep their line and column
+def _without_comment(match: re.Match[str]) -> str:
+    if match[1] or match[2] == "":  # a string, or a comment without an end
+        return match[0]
+    return re.sub(r"[^\n]", " ", match[0])  # errors keep their line and column
 
 
 def _refuse(word: str) -> NoReturn:
@@ -59,4 +59,5 @@ def _double(number: float) -> str:
         return repr(number)
     exact = Decimal(repr(number))
     digits = "".join(map(str, exact.as_tuple().digits)).rstrip("0")
-    return f"{'-' * (number < 0)}{digits[0]}.{digits[1:] or 0}E{exact.adjusted()}"
+    sign = "-" if number < 0 else ""
+    return f"{sign}{digits[0]}.{digits[1:] or 0}E{exact.adjusted()}"

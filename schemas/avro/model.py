@@ -82,7 +82,7 @@ class Strictness(IntEnum):
 
 
 def is_default_of(value: Any, schema: Type, strictness: Strictness = Strictness.VALUE) -> bool:
-    """Whether a default, as JSON, fits a type."""
+    """Returns whether a default, as JSON, fits a type."""
     match schema.kind, value:
         case "union", _:
             branches = schema.members[:1] if strictness is Strictness.EVERY_READER else schema.members
@@ -106,5 +106,5 @@ def is_default_of(value: Any, schema: Type, strictness: Strictness = Strictness.
             return all(is_default_of(item, schema.members[0], strictness) for item in items)
         case "record", dict():
             fields = schema.fields.values()
-            return all(is_default_of(value.get(each.name, each.default), each.type, strictness) for each in fields)
+            return all(is_default_of(value.get(field.name, field.default), field.type, strictness) for field in fields)
     return False

@@ -27,13 +27,15 @@ class Parsed(NamedTuple):
 
 
 def parse(schema: Schema, *, validate: bool = False) -> Parsed:
-    """Only `validate` checks names and defaults, so that what an older registry has accepted stays readable.
+    """Parses a schema and its imports.
+
+    Only `validate` checks names and defaults, so that what an older registry has accepted stays readable.
 
     :raises InvalidSchemaError: the schema cannot be used
     """
     parser = _Parser()
     try:
-        imported = frozenset(parser.read(each.text, each.name).full_name for each in schema.imports)
+        imported = frozenset(parser.read(reference.text, reference.name).full_name for reference in schema.imports)
         parser.validate = validate
         root = parser.read(schema.text, "")
         return Parsed(root, imported, parser.wrong_defaults() if validate else [], parser.odd_names)
@@ -86,7 +88,9 @@ class _Parser:
 
     def _use(self, name: str, namespace: str, path: str) -> Type:
         full_name = f"{namespace}.{name}" if namespace and "." not in name else name
-        is_defined = {each: each in self._named and bool(self._named[each].kind) for each in (full_name, name)}
+        is_defined = {
+            candidate: candidate in self._named and bool(self._named[candidate].kind) for candidate in (full_name, name)
+        }
         # Java falls back on a name without a namespace only once the definition of that name has ended.
         if not is_defined[full_name] and is_defined[name] and not (self.validate and name in self._open_records):
             return self._named[name]
@@ -113,31 +117,37 @@ class _Parser:
         self._note_odd_names(spaces, path)
         if name in PRIMITIVES:
             raise _error(path, "has the name of a primitive type")
-        made = self._named.setdefault(name, Type("", name))
-        if made.kind:
-            made = Type("", name)
-            self._redefined.append((path, made))
-        made.is_error = node["type"] == "error"
-        made.kind = "record" if made.is_error else node["type"]
-        made.doc, made.properties = _text(node, "doc"), properties
-        made.aliases = tuple(dict.fromkeys(_full_name(alias, made.namespace) for alias in _aliases(node, path)))
-        self._note_odd_names([alias.rpartition(".")[2] for alias in made.aliases], path)
-        {"record": self._fill_record, "enum": self._fill_enum, "fixed": _fill_fixed}[made.kind](made, node, path)
+        definition = self._named.setdefault(name, Type("", name))
+        if definition.kind:
+            definition = Type("", name)
+            self._redefined.append((path, definition))
+        definition.is_error = node["type"] == "error"
+        definition.kind = "record" if definition.is_error else node["type"]
+        definition.doc = _text(node, "doc")
+        definition.properties = properties
+        definition.aliases = tuple(
+            dict.fromkeys(_full_name(alias, definition.namespace) for alias in _aliases(node, path))
+        )
+        self._note_odd_names([alias.rpartition(".")[2] for alias in definition.aliases], path)
+        {"record": self._fill_record, "enum": self._fill_enum, "fixed": _fill_fixed}[definition.kind](
+            definition, node, path
+        )
         return self._named[name]
 
     def _fill_record(self, record: Type, node: dict[str, Any], path: str) -> None:
         self._open_records.append(record.full_name)
-        for each in _required(node, "fields", list, path):
-            name = _required(each, "name", str, f"a field of {path}")
+        for field_node in _required(node, "fields", list, path):
+            name = _required(field_node, "name", str, f"a field of {path}")
             if name in record.fields:
                 raise _error(path, f"has the field {name} twice")
             self._check_names([name], path)
-            record.fields[name] = self._field(each, record.namespace, f"{path}.{name}")
+            record.fields[name] = self._field(field_node, record.namespace, f"{path}.{name}")
         self._open_records.pop()
 
     def _field(self, node: dict[str, Any], namespace: str, path: str) -> Field:
         field = Field(node["name"], self._type(_required(node, "type", object, path), namespace, path))
-        field.doc, field.aliases = _text(node, "doc"), _aliases(node, path)
+        field.doc = _text(node, "doc")
+        field.aliases = _aliases(node, path)
         field.properties = {key: value for key, value in node.items() if key not in _FIELD_KEYS}
         field.order = str(node.get("order", "ascending")).lower()
         if field.order not in _ORDERS:
@@ -164,7 +174,7 @@ class _Parser:
     def _check_names(self, names: list[str], path: str) -> None:
         for name in names if self.validate else ():
             letters = name.replace("_", "a")
-            if not letters[:1].isalpha() or not all(each.isalpha() or each.isdecimal() for each in letters):
+            if not letters[:1].isalpha() or not all(letter.isalpha() or letter.isdecimal() for letter in letters):
                 raise _error(path, f"has the name {name!r}. Use letters, digits and _, and do not begin with a digit")
         self._note_odd_names(names, path)
 
@@ -182,19 +192,22 @@ def _fill_fixed(fixed: Type, node: dict[str, Any], path: str) -> None:
 
 
 def _outline(schema: Type, *, is_use: bool = False) -> object:
-    """What must be equal in two definitions of a name."""
+    """Returns what must be equal in two definitions of a name."""
     if is_use and schema.full_name:
         return schema.full_name
     fields = [
-        (each.name, _outline(each.type, is_use=True), each.default, each.order, each.properties)
-        for each in schema.fields.values()
+        (field.name, _outline(field.type, is_use=True), field.default, field.order, field.properties)
+        for field in schema.fields.values()
     ]
-    members = [_outline(each, is_use=True) for each in schema.members]
+    members = [_outline(member, is_use=True) for member in schema.members]
     return schema.kind, schema.properties, schema.symbols, schema.size, fields, members
 
 
 def _number_in(text: str) -> float | str:
-    """JSON has no other way to say NaN. A text that is not a number is kept, for the check of defaults."""
+    """Parses a number that is given as text, because JSON has no other way to say NaN.
+
+    A text that is not a number is kept, for the check of defaults.
+    """
     try:
         is_javas = text.lstrip("+-") in ("NaN", "Infinity") or not set(text.lower()) & set("n_")
         return float(text) if is_javas else text

@@ -39,7 +39,10 @@ class AvroCodec:
         self._for_fastavro: Any = None
 
     def decode(self, data: bytes) -> Any:
-        """:raises InvalidRecordError: the data does not fit, or there is more of it than the schema says"""
+        """Decodes a record into JSON's types.
+
+        :raises InvalidRecordError: the data does not fit, or there is more of it than the schema says
+        """
         value, end, _ = self.decode_at(data, 0, len(data) + EMPTY_ITEMS_MAX)
         if end < len(data):
             raise InvalidRecordError("it has more bytes than its schema says")
@@ -55,7 +58,7 @@ class AvroCodec:
             raise InvalidRecordError("it is nested too deeply") from None
 
     def encode(self, value: Any) -> bytes:
-        """A missing field gets its default.
+        """Encodes a value of JSON's types. A missing field gets its default.
 
         :raises InvalidRecordError: the value does not fit
         """
@@ -71,7 +74,7 @@ class AvroCodec:
             raise InvalidRecordError(f"fastavro cannot read it: {error}") from None
 
     def encode_python(self, value: Any) -> bytes:
-        """As in fastavro, `(name, value)` chooses the branch of a union."""
+        """Encodes a value of Python's own types. As in fastavro, `(name, value)` chooses the branch of a union."""
         return self._encode(value, "python")
 
     def _encode(self, value: Any, form: _Form) -> bytes:
@@ -134,11 +137,14 @@ class _Reader:
 
 
 def _encoded(value: Any, schema: Type, path: str, *, form: _Form = "json") -> bytes:
-    """A default is in Avro's own JSON: its bytes are Latin-1, and its logical types are not converted."""
+    """Returns the bytes of a value.
+
+    A default is in Avro's own JSON: its bytes are Latin-1, and its logical types are not converted.
+    """
     if schema.kind == "union":
         if form != "default":
             return _encoded_union(value, schema, path, form)
-        branch = next(each for each in schema.members if is_default_of(value, each))
+        branch = next(branch for branch in schema.members if is_default_of(value, branch))
         return _long(schema.members.index(branch)) + _encoded(value, branch, path, form="default")
     if schema.kind not in _CONTAINERS:
         return _encoded_scalar(value, schema, path, form)
@@ -199,18 +205,18 @@ def _encoded_union(value: Any, union: Type, path: str, form: _Form) -> bytes:
 
 
 def _readings(value: Any, union: Type, form: _Form = "json") -> list[tuple[Type, Any]]:
-    """The branches that a value may be meant for, each with its content, in the order in which they are tried."""
+    """Returns the branches that a value may be meant for, each with its content, in the order to try them."""
     named = []
     if isinstance(value, dict) and len(value) == 1:
         named = [(branch, value[branch.branch_name]) for branch in union.members if branch.branch_name in value]
-    if isinstance(value, tuple) and len(value) == 2 and any(each.branch_name == value[0] for each in union.members):
-        return [(each, value[1]) for each in union.members if each.branch_name == value[0]]
-    alike = [each for each in union.members if _CONTAINERS.get(each.kind) is _shape(value)]
-    plain = [(each, value) for each in sorted(alike, key=_rank) if (each.kind == "null") == (value is None)]
+    if isinstance(value, tuple) and len(value) == 2 and any(branch.branch_name == value[0] for branch in union.members):
+        return [(branch, value[1]) for branch in union.members if branch.branch_name == value[0]]
+    alike = [branch for branch in union.members if _CONTAINERS.get(branch.kind) is _shape(value)]
+    plain = [(branch, value) for branch in sorted(alike, key=_rank) if (branch.kind == "null") == (value is None)]
     if form != "python":
         return named + plain
     # A dict, a text or a number is what it seems to be, if any branch takes it that way.
-    return sorted(plain, key=lambda each: isinstance(value, str | int) and bool(notation(each[0]))) + named
+    return sorted(plain, key=lambda reading: isinstance(value, str | int) and bool(notation(reading[0]))) + named
 
 
 def _shape(value: Any) -> type | None:
@@ -218,12 +224,15 @@ def _shape(value: Any) -> type | None:
 
 
 def _rank(branch: Type) -> int:
-    """A number should not be rounded, nor a text taken for Base64, if another branch takes it as it is."""
+    """Returns a key that sorts the preferred branches first.
+
+    A number should not be rounded, nor a text taken for Base64, if another branch takes it as it is.
+    """
     return {"double": 1, "float": 2, "bytes": 3, "fixed": 3}.get(branch.kind, 0)
 
 
 def _stands_alone(value: Any, branch: Type, union: Type) -> bool:
-    """Whether `encode` would pick the same branch without its name."""
+    """Returns whether `encode` would pick the same branch without its name."""
     for other, content in _readings(value, union):
         if other is branch and content is value:
             return True

@@ -18,7 +18,7 @@ PROMOTIONS: Final = {
 
 
 def can_read(reader: Type, writer: Type) -> bool:
-    """The verdict of `checkReaderWriterCompatibility`. It ignores logical types."""
+    """Returns the verdict of `checkReaderWriterCompatibility`. It ignores logical types."""
     verdicts: dict[tuple[Type, Type], bool] = {}
 
     def judge(reader: Type, writer: Type) -> bool:
@@ -39,30 +39,37 @@ def can_read(reader: Type, writer: Type) -> bool:
             yield names_match(reader, writer) and reader.size == writer.size and not unreadable_symbols(reader, writer)
             yield from map(judge, reader.members, writer.members)
             for field in reader.fields.values():
-                found = sources(field, writer)
-                yield len(found) == 1 and judge(field.type, found[0].type) if found else field.default is not NO_DEFAULT
+                candidates = sources(field, writer)
+                yield (
+                    len(candidates) == 1 and judge(field.type, candidates[0].type)
+                    if candidates
+                    else field.default is not NO_DEFAULT
+                )
 
     return judge(reader, writer)
 
 
 def names_match(reader: Type, writer: Type) -> bool:
-    """The namespace counts only in an alias. An alias cannot lead from a namespace to none."""
+    """Returns True if the reader's type has the writer's name, or an alias for it.
+
+    The namespace counts only in an alias. An alias cannot lead from a namespace to none.
+    """
     is_alias = writer.full_name in reader.aliases and bool(writer.namespace or not reader.namespace)
     return reader.name == writer.name or is_alias
 
 
 def unreadable_symbols(reader: Type, writer: Type) -> list[str]:
-    """The symbols of the writer's enum for which the reader has neither the symbol nor a default."""
+    """Returns the symbols of the writer's enum for which the reader has neither the symbol nor a default."""
     return sorted(set(writer.symbols) - set(reader.symbols)) if reader.default_symbol is None else []
 
 
 def sources(field: Field, writer: Type) -> list[Field]:
-    """The writer's fields that a reader's field would take its value from."""
+    """Returns the writer's fields that a reader's field would take its value from."""
     return [writer.fields[name] for name in (field.name, *field.aliases) if name in writer.fields]
 
 
 def branches_for(union: Type, writer: Type) -> list[Type]:
-    """The branches that a reader considers for the writer's type, in the order of the union."""
+    """Returns the branches that a reader considers for the writer's type, in the order of the union."""
     promoted = PROMOTIONS.get(writer.kind, ())
     return [
         branch

@@ -35,17 +35,18 @@ _EXAMPLES: Final = {
 
 
 def notation(schema: Type) -> str:
-    """The logical type. Avro ignores one that is unknown or does not fit its type, and so does this."""
+    """Returns the logical type. Avro ignores one that is unknown or does not fit its type, and so does this."""
     name = schema.logical_type
     if name == "decimal" and schema.kind in ("bytes", "fixed"):
-        precision, scale = schema.properties.get("precision"), schema.properties.get("scale", 0)
+        precision = schema.properties.get("precision")
+        scale = schema.properties.get("scale", 0)
         is_valid = type(precision) is type(scale) is int and 0 <= scale <= precision and 0 < precision <= _DIGITS_MAX
         return name if is_valid else ""
     return name if name in _TIMES.get(schema.kind, ()) or (name == "uuid" and schema.size == 16) else ""
 
 
 def expectation(schema: Type, *, is_python: bool = False) -> str:
-    """What a value must be, for an error."""
+    """Returns what a value must be, for an error."""
     name = notation(schema)
     if is_python and name.startswith(("time", "local")):
         kind, _, unit = name.rpartition("-")
@@ -54,7 +55,8 @@ def expectation(schema: Type, *, is_python: bool = False) -> str:
     if is_python and not name and schema.kind in ("bytes", "fixed"):
         return "bytes" if schema.kind == "bytes" else f"{schema.size} bytes"
     if name == "decimal":
-        precision, scale = schema.properties["precision"], schema.properties.get("scale", 0)
+        precision = schema.properties["precision"]
+        scale = schema.properties.get("scale", 0)
         return f"a decimal with at most {precision} digits, {scale} of them after the point"
     if name:
         return "a UUID" if name == "uuid" else f'a {name} such as "{_EXAMPLES[name.rsplit("-", 1)[0]]}"'
@@ -65,7 +67,7 @@ def expectation(schema: Type, *, is_python: bool = False) -> str:
 
 
 def shown(raw: Any, schema: Type) -> Any:
-    """The JSON for what was read.
+    """Returns the JSON for what was read.
 
     :raises ValueError: it is not a value of the logical type
     """
@@ -86,7 +88,7 @@ def shown(raw: Any, schema: Type) -> Any:
 
 
 def raw_of(value: Any, schema: Type) -> Any:
-    """What to write for JSON. Nothing is rounded but floats.
+    """Converts a JSON value to the raw value that is written. Nothing is rounded but floats.
 
     :raises ValueError, ArithmeticError: it does not fit
     """
@@ -114,7 +116,7 @@ def raw_of(value: Any, schema: Type) -> Any:
 
 
 def json_of(value: Any, schema: Type) -> Any:
-    """The JSON for one of Python's values.
+    """Returns the JSON for one of Python's values.
 
     :raises ValueError: it would be read as another value
     """
@@ -170,7 +172,7 @@ def _raw_time(text: str, name: str) -> int:
         return (date.fromisoformat(text) - _EPOCH.date()).days
     kind, _, unit = name.rpartition("-")
     digits = _FRACTION_DIGITS[unit]
-    fraction = found[1].rstrip("0") if (found := _FRACTION.search(text)) else ""  # datetime has no nanoseconds
+    fraction = match[1].rstrip("0") if (match := _FRACTION.search(text)) else ""  # datetime has no nanoseconds
     whole = _FRACTION.sub("", text, count=1)
     moment = datetime.combine(_EPOCH, time.fromisoformat(whole)) if kind == "time" else datetime.fromisoformat(whole)
     if len(fraction) > digits or (moment.tzinfo is not None) != (kind == "timestamp"):

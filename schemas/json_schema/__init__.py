@@ -14,7 +14,10 @@ from .verdict import Verdict
 
 
 def check(schema: Schema) -> Forms:
-    """The stored text has no spaces, and the normalized one also has sorted keys."""
+    """Checks a schema, and returns its forms.
+
+    The stored text has no spaces, and the normalized one also has sorted keys.
+    """
     document = Document(schema)
     load(document, document.likely_draft)
     stored, normalized = (
@@ -25,7 +28,7 @@ def check(schema: Schema) -> Forms:
 
 
 def render(schema: Schema, form: str) -> str:
-    """A JSON Schema has only one form."""
+    """Returns the text of a schema, which has only one form in this format."""
     if form == WELL_FORMED:
         parse_text(schema.text, "the schema")
     return schema.text
@@ -47,13 +50,16 @@ def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = F
     try:
         verdict = Verdict(versions, lenient, reader.drafts[0])
         refused = verdict.compare(load(writer, writer.drafts[0]), load(reader, reader.drafts[0]))
-        if all(each.is_by_rule for each in refused) and not (hazards := _hazards(writer, reader, versions)):
-            refused = [each.as_harmless() for each in refused]
+        if all(finding.is_by_rule for finding in refused) and not (hazards := _hazards(writer, reader, versions)):
+            refused = [finding.as_harmless() for finding in refused]
     except (TooComplexError, RecursionError):
         hazards = [Finding("has too many nested alternatives to be compared", "Check the change by hand.")]
     name = documents[0].name
-    found = (Difference(name + each.path, each.problem, each.remedy, each in refused) for each in (*refused, *hazards))
-    return list(dict.fromkeys(found))
+    differences = (
+        Difference(name + finding.path, finding.problem, finding.remedy, finding in refused)
+        for finding in (*refused, *hazards)
+    )
+    return list(dict.fromkeys(differences))
 
 
 def codec(schema: Schema, message: str = "") -> JsonCodec:
@@ -63,9 +69,12 @@ def codec(schema: Schema, message: str = "") -> JsonCodec:
 
 
 def _hazards(writer: Document, reader: Document, versions: Versions) -> list[Finding]:
-    """Without `$schema`, libraries assume different drafts. The data must be readable with each."""
+    """Returns the reasons why the reader may refuse the writer's data.
+
+    Without `$schema`, libraries assume different drafts. The data must be readable with each.
+    """
     drafts = [(writer.likely_draft, reader.likely_draft), *((writer.drafts[i], reader.drafts[i]) for i in (0, -1))]
     for of_writer, of_reader in dict.fromkeys(drafts):
-        if found := Proof(versions).compare((load(writer, of_writer),), load(reader, of_reader)):
-            return found
+        if findings := Proof(versions).compare((load(writer, of_writer),), load(reader, of_reader)):
+            return findings
     return []

@@ -30,55 +30,58 @@ class Case(NamedTuple):
     """All of them, if they can be listed."""
 
     def rules(self, keyword: str) -> list[Any]:
-        """The values that the nodes have for a keyword."""
+        """Returns the values that the nodes have for a keyword."""
         return [node[keyword] for node in self.nodes if keyword in node]
 
     def required(self) -> set[str]:
-        """The properties that each of these objects has."""
+        """Returns the properties that each of these objects has."""
         return {name for names in self.rules("required") for name in names}
 
     def property(self, name: str) -> tuple[Node, ...]:
-        """The subschemas that this property is known to match."""
-        return tuple(each for node in self.nodes for each in property_schemas(node, name, in_doubt=False))
+        """Returns the subschemas that this property is known to match."""
+        return tuple(subschema for node in self.nodes for subschema in property_schemas(node, name, in_doubt=False))
 
     def item(self, index: int) -> tuple[Node, ...]:
-        """The subschemas that this item is known to match."""
+        """Returns the subschemas that this item is known to match."""
         return tuple(item_schema(node, index) for node in self.nodes)
 
     def strictness(self, keyword: str, limit: float) -> tuple[float, bool]:
         """Orders the limits of one side: the greater one allows less."""
-        limit, is_exclusive = limit if is_lower(keyword) else -limit, keyword.startswith("exclusive")
+        limit = limit if is_lower(keyword) else -limit
+        is_exclusive = keyword.startswith("exclusive")
         if self.type == "number":
             return limit, is_exclusive
         return math.floor(limit) + 1 if is_exclusive else math.ceil(limit), False
 
     def limit(self, *, lower: bool) -> tuple[float, bool]:
-        """The strictness of the limit for the number, or for the size."""
-        keywords = [each for each in SIZES.get(self.type, BOUNDS) if is_lower(each) == lower]
+        """Returns the strictness of the limit for the number, or for the size."""
+        keywords = [keyword for keyword in SIZES.get(self.type, BOUNDS) if is_lower(keyword) == lower]
         limits = [self.strictness(keyword, rule) for keyword in keywords for rule in self.rules(keyword)]
         return max(limits, default=(0 if lower and self.type in SIZES else -math.inf, False))
 
 
 def property_schemas(node: Node, name: str, *, in_doubt: bool) -> list[Node]:
-    """Those that apply to a property. `in_doubt` says whether to include those that may apply."""
-    results = [(surely_matches(pattern, name), each) for pattern, each in node.get("patternProperties", {}).items()]
-    found = [each for result, each in results if result or (result is None and in_doubt)]
+    """Returns the subschemas that apply to a property. `in_doubt` says whether to include those that may apply."""
+    results = [
+        (surely_matches(pattern, name), subschema) for pattern, subschema in node.get("patternProperties", {}).items()
+    ]
+    subschemas = [subschema for result, subschema in results if result or (result is None and in_doubt)]
     if name in node.get("properties", ()):
-        found.append(node["properties"][name])
+        subschemas.append(node["properties"][name])
     elif not any(result or (result is None and not in_doubt) for result, _ in results):
-        found.append(node.get("additionalProperties", ANYTHING))
-    return [each for each in found if each is not ANYTHING]
+        subschemas.append(node.get("additionalProperties", ANYTHING))
+    return [subschema for subschema in subschemas if subschema is not ANYTHING]
 
 
 def item_schema(node: Node, index: int) -> Node:
-    """The one that applies to an item."""
+    """Returns the subschema that applies to an item."""
     prefix = node.get("prefixItems", ())
-    found: Node = prefix[index] if index < len(prefix) else node.get("items", ANYTHING)
-    return found
+    subschema: Node = prefix[index] if index < len(prefix) else node.get("items", ANYTHING)
+    return subschema
 
 
 def has_type(node: Node, name: str) -> bool:
-    """True if its `type` allows the values of such a case."""
+    """Returns True if its `type` allows the values of such a case."""
     return not {name, "number" if name == "integer" else name}.isdisjoint(node.get("type", _TYPES))
 
 
@@ -89,7 +92,7 @@ class Cases:
         self._budget = budget
 
     def of(self, nodes: Sequence[Node], types: Sequence[str] = _TYPES, depth: int = _DEPTH) -> Iterator[Case]:
-        """The cases for the values that fit all nodes. Those that certainly have no value are left out."""
+        """Returns the cases for the values that fit all nodes. Those that certainly have no value are left out."""
         for flat in self._choices((), tuple(nodes), types):
             for name in types:
                 if all(has_type(node, name) for node in flat):
@@ -98,11 +101,11 @@ class Cases:
                         yield case
 
     def are_none(self, nodes: Sequence[Node], types: Sequence[str] = _TYPES, depth: int = _DEPTH) -> bool:
-        """True if it is certain that no value fits all nodes."""
+        """Returns True if it is certain that no value fits all nodes."""
         return next(self.of(nodes, types, depth), None) is None
 
     def allows(self, node: Node, value: Any) -> bool | None:
-        """None if libraries may disagree."""
+        """Returns whether a value fits a node, or None if libraries may disagree."""
         try:
             return self._validation.allows(node, value)
         except UndecidedError:
@@ -115,9 +118,13 @@ class Cases:
     def _choices(
         self, taken: tuple[Node, ...], left: tuple[Node, ...], types: Sequence[str]
     ) -> Iterator[tuple[Node, ...]]:
-        """Each way to choose one alternative of every union. A node that has a chosen alternative keeps that one."""
+        """Yields each way to choose one alternative of every union.
+
+        A node that has a chosen alternative keeps that one.
+        """
         self._budget.spend(1 + len(taken))
-        nodes, pending = dict.fromkeys(taken), list(left)
+        nodes = dict.fromkeys(taken)
+        pending = list(left)
         while pending:
             if (node := pending.pop()) not in nodes:
                 nodes[node] = None
@@ -126,7 +133,7 @@ class Cases:
             return
         types = [name for name in types if all(has_type(node, name) for node in nodes)]
         unions = (node[keyword] for node in nodes for keyword in ("anyOf", "oneOf") if keyword in node)
-        union = next((each for each in unions if nodes.keys().isdisjoint(each)), None)
+        union = next((union for union in unions if nodes.keys().isdisjoint(union)), None)
         if union is None:
             yield tuple(nodes)
         for branch in union if union and types else ():
@@ -136,7 +143,7 @@ class Cases:
         listed = next((values for values in map(listed_values, nodes) if values is not None), _ALL_VALUES.get(name))
         if listed is None:
             return None
-        values = [each for value in listed if _type_of(value) == name for each in _spellings(value)]
+        values = [spelling for value in listed if _type_of(value) == name for spelling in _spellings(value)]
         self._budget.spend(len(values))
         others = [node for node in nodes if node.get("enum") is not listed or not node.keys() <= {"enum", "type"}]
         return [value for value in values if all(self.allows(node, value) is not False for node in others)]
@@ -148,7 +155,11 @@ class Cases:
             return True
         properties = map(case.property, sorted(case.required()) if case.type == "object" and depth else ())
         # One schema alone seldom contradicts itself.
-        return any(self.are_none(each, depth=depth - 1) for each in properties if len(each) > 1 or NOTHING in each)
+        return any(
+            self.are_none(subschemas, depth=depth - 1)
+            for subschemas in properties
+            if len(subschemas) > 1 or NOTHING in subschemas
+        )
 
 
 def _type_of(value: Any) -> str:
@@ -158,14 +169,14 @@ def _type_of(value: Any) -> str:
 
 
 def _spellings(value: Any) -> list[Any]:
-    """An enum with 1 also allows 1.0, which is not an integer in draft 4."""
+    """Returns the ways to write a value. An enum with 1 also allows 1.0, which is not an integer in draft 4."""
     spellings = (_with_numbers(value, int), _with_numbers(value, float))
-    return list({repr(each): each for each in (value, *spellings)}.values())
+    return list({repr(spelling): spelling for spelling in (value, *spellings)}.values())
 
 
 def _with_numbers(value: Any, kind: type) -> Any:
     if isinstance(value, dict):
-        return {name: _with_numbers(each, kind) for name, each in value.items()}
+        return {name: _with_numbers(member, kind) for name, member in value.items()}
     if isinstance(value, list):
-        return [_with_numbers(each, kind) for each in value]
+        return [_with_numbers(element, kind) for element in value]
     return kind(value) if _type_of(value) == "integer" and abs(value) < 2**53 else value

@@ -59,15 +59,20 @@ class Document:
 
     def __init__(self, schema: Schema) -> None:
         self.contents = parse_text(schema.text, "the schema")
-        self.imports = {each.name: parse_text(each.text, f"the reference {each.name}") for each in schema.imports}
+        self.imports = {
+            reference.name: parse_text(reference.text, f"the reference {reference.name}")
+            for reference in schema.imports
+        }
         declared = declared_draft(self.contents)
         self.drafts = [declared or Draft.V7]
         """The drafts by which it may be read. Without `$schema`, Confluent takes 7, and Python's libraries 2020-12."""
         self.flaw = check_against_draft(self.contents, self.drafts[0], "the schema")
         for name, contents in self.imports.items():
             check_against_draft(contents, declared_draft(contents) or self.drafts[0], name)
-        undeclared = [each for each in (self.contents, *self.imports.values()) if declared_draft(each) is None]
-        if declared is None and not any(_errors(each, Draft.V2020) for each in undeclared):
+        undeclared = [
+            contents for contents in (self.contents, *self.imports.values()) if declared_draft(contents) is None
+        ]
+        if declared is None and not any(_errors(contents, Draft.V2020) for contents in undeclared):
             self.drafts.append(Draft.V2020)
         self.likely_draft = self.drafts[-1 if _NEWER_KEYWORD.search(schema.text) else 0]
         """The draft that its author meant."""
@@ -87,12 +92,12 @@ class Document:
             return False
         if "$ref" in root:  # a recursive model
             return "$defs" in root
-        fields = [each for each in root.get("properties", {}).values() if isinstance(each, dict)]
-        return "title" in root and bool(fields) and all(each.keys() & {"title", "$ref", "anyOf"} for each in fields)
+        fields = [field for field in root.get("properties", {}).values() if isinstance(field, dict)]
+        return "title" in root and bool(fields) and all(field.keys() & {"title", "$ref", "anyOf"} for field in fields)
 
 
 def parse_json(text: str | bytes) -> Any:
-    """Unlike `json.loads`, it refuses NaN and infinite numbers.
+    """Parses JSON like `json.loads`, but refuses NaN and infinite numbers.
 
     :raises ValueError: it is not JSON
     """
@@ -100,7 +105,7 @@ def parse_json(text: str | bytes) -> Any:
 
 
 def declared_draft(contents: Any) -> Draft | None:
-    """The draft that `$schema` names, if it is a known one."""
+    """Returns the draft that `$schema` names, if it is a known one."""
     uri = contents.get("$schema") if isinstance(contents, dict) else None
     return _DRAFTS.get(uri.partition("://")[2].rstrip("#")) if isinstance(uri, str) else None
 
@@ -111,7 +116,7 @@ def check_against_draft(contents: Any, draft: Draft, name: str) -> str:
     :raises InvalidSchemaError: the draft's meta-schema finds a real mistake
     """
     errors = _errors(contents, draft)
-    mistakes = [each for each in errors if not _is_harmless(each)]
+    mistakes = [error for error in errors if not _is_harmless(error)]
     if (error := best_match(mistakes or errors)) is None:
         return ""
     place = f"at #/{'/'.join(map(str, error.absolute_path))}, {error.message[:_QUOTED_LENGTH_MAX]}"
@@ -132,12 +137,15 @@ def _errors(contents: Any, draft: Draft) -> list[Any]:
 def _is_harmless(error: Any) -> bool:
     if error.validator in _HARMLESS_RULES or not _UNREAD_KEYWORDS.isdisjoint(error.absolute_schema_path):
         return True
-    alternatives = {each.schema_path[0] for each in error.context}  # of an `anyOf`
-    return bool(alternatives - {each.schema_path[0] for each in error.context if not _is_harmless(each)})
+    alternatives = {cause.schema_path[0] for cause in error.context}  # of an `anyOf`
+    return bool(alternatives - {cause.schema_path[0] for cause in error.context if not _is_harmless(cause)})
 
 
 def parse_text(text: str, name: str) -> Any:
-    """:raises InvalidSchemaError: it is not JSON that can be stored"""
+    """Parses the text of a schema.
+
+    :raises InvalidSchemaError: it is not JSON that can be stored
+    """
     try:
         contents = parse_json(text)
         json.dumps(contents, ensure_ascii=False).encode()  # half of a surrogate pair could not be stored
@@ -145,8 +153,10 @@ def parse_text(text: str, name: str) -> Any:
         raise InvalidSchemaError(f"{name} is not valid JSON: {error}") from None
     level = [contents]
     for _ in range(_DEPTH_MAX):
-        containers = [each.values() if isinstance(each, dict) else each for each in level if type(each) in (dict, list)]
-        level = [inner for each in containers for inner in each]
+        containers = [
+            value.values() if isinstance(value, dict) else value for value in level if type(value) in (dict, list)
+        ]
+        level = [inner for container in containers for inner in container]
     if level:
         raise InvalidSchemaError(f"{name} is nested more than {_DEPTH_MAX} levels deep; move parts of it to $defs")
     return contents

@@ -69,8 +69,8 @@ class Node(dict[str, Any]):
         return f"Node({', '.join(self)})"
 
     def in_place(self) -> Iterator[Node]:
-        """The subschemas that apply to the same value as this one."""
-        yield from (each for keyword in COMBINATIONS for each in self.get(keyword, ()))
+        """Yields the subschemas that apply to the same value as this one."""
+        yield from (subschema for keyword in COMBINATIONS for subschema in self.get(keyword, ()))
         yield from (self[keyword] for keyword in ("not", "if", "then", "else") if keyword in self)
         yield from self.get("dependentSchemas", {}).values()
 
@@ -80,7 +80,7 @@ NOTHING: Final = Node({"not": ANYTHING})
 
 
 def load(document: Document, draft: Draft) -> Node:
-    """`draft` is for documents without `$schema`.
+    """Builds the graph of a document, and returns its root. `draft` is for documents without `$schema`.
 
     :raises InvalidSchemaError: a reference or a pattern is wrong
     """
@@ -110,7 +110,7 @@ class _Loader:
         resources = {name: self._resource(contents, draft) for name, contents in document.imports.items()}
         try:
             base = root.id() or ""
-            named = {urljoin(base, name): each for name, each in resources.items()} | resources | {base: root}
+            named = {urljoin(base, name): resource for name, resource in resources.items()} | resources | {base: root}
             registry: Registry[Any] = Registry()
             registry = registry.with_resources(named.items())
             self._by_name = dict.fromkeys(filter(None, resources), registry.resolver())
@@ -119,11 +119,14 @@ class _Loader:
             raise InvalidSchemaError(f"an $id or the name of a reference is not a URI: {error}") from None
 
     def _resource(self, contents: Any, draft: Draft) -> Any:
-        draft, left = declared_draft(contents) or draft, [contents]
+        draft = declared_draft(contents) or draft
+        left = [contents]
         while left:
-            if isinstance(each := left.pop(), dict):
-                self._drafts[id(each)] = draft
-            left.extend(each.values() if isinstance(each, dict) else each if isinstance(each, list) else ())
+            if isinstance(subschema := left.pop(), dict):
+                self._drafts[id(subschema)] = draft
+            left.extend(
+                subschema.values() if isinstance(subschema, dict) else subschema if isinstance(subschema, list) else ()
+            )
         resource = _SPECIFICATIONS[draft].create_resource(contents)
         self._checked.add(id(contents))
         return resource
@@ -176,46 +179,49 @@ class _Loader:
             if keyword in _ONE:
                 node[keyword] = self._inner(value, resolver)
             elif keyword in (*COMBINATIONS, "prefixItems"):
-                node[keyword] = [self._inner(each, resolver) for each in value]
+                node[keyword] = [self._inner(subschema, resolver) for subschema in value]
             elif keyword in _BY_NAME:
-                node[keyword] = {name: self._inner(each, resolver) for name, each in value.items()}
+                node[keyword] = {name: self._inner(subschema, resolver) for name, subschema in value.items()}
             else:
                 node[keyword] = value
-        for keyword in [each for each in node if each.startswith("$")]:
+        for keyword in [keyword for keyword in node if keyword.startswith("$")]:
             node.setdefault("allOf", []).append(self._follow(node.pop(keyword), resolver))
             node.update({} if keyword == "$ref" else {DYNAMIC: True})
         for pattern in (node.get("pattern", ""), *node.get("patternProperties", ())):
             check_pattern(pattern)
         node.defaults = frozenset(
-            name for name, each in keywords.get("properties", {}).items() if self._has_default(each)
+            name for name, subschema in keywords.get("properties", {}).items() if self._has_default(subschema)
         )
 
     def _has_default(self, contents: Any) -> bool:
-        """From draft 2019-09 on, Confluent's registry takes null for none."""
+        """Returns True if a subschema has a default.
+
+        From draft 2019-09 on, Confluent's registry takes null for none.
+        """
         if not isinstance(contents, dict) or "default" not in contents:
             return False
         return contents["default"] is not None or self._drafts[id(contents)] <= Draft.V7
 
 
 def _keywords(contents: dict[str, Any], draft: Draft) -> dict[str, Any]:
-    """Those that count in this draft, as 2020-12 writes them."""
+    """Returns the keywords that count in this draft, as 2020-12 writes them."""
     if "$ref" in contents and draft <= Draft.V7:
         return {"$ref": contents["$ref"]}
-    found = {keyword: value for keyword, value in contents.items() if keyword in _SINCE and _SINCE[keyword] <= draft}
+    keywords = {keyword: value for keyword, value in contents.items() if keyword in _SINCE and _SINCE[keyword] <= draft}
     for keyword in (*COMBINATIONS, "type", "multipleOf"):  # flaws that `check_against_draft` lets pass
-        if not found.get(keyword):
-            found.pop(keyword, None)
-    if isinstance(found.get("type"), str):
-        found["type"] = [found["type"]]
-    if isinstance(found.get("items"), list):
-        found["prefixItems"] = found.pop("items")
-        found |= {"items": contents["additionalItems"]} if "additionalItems" in contents else {}
+        if not keywords.get(keyword):
+            keywords.pop(keyword, None)
+    if isinstance(keywords.get("type"), str):
+        keywords["type"] = [keywords["type"]]
+    if isinstance(keywords.get("items"), list):
+        keywords["prefixItems"] = keywords.pop("items")
+        keywords |= {"items": contents["additionalItems"]} if "additionalItems" in contents else {}
     for name, needed in contents.get("dependencies", {}).items() if draft <= Draft.V7 else ():
-        found.setdefault("dependentRequired" if isinstance(needed, list) else "dependentSchemas", {})[name] = needed
+        keywords.setdefault("dependentRequired" if isinstance(needed, list) else "dependentSchemas", {})[name] = needed
     if draft is Draft.V4:
         for exclusive, bound in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
-            if found.pop(exclusive, False) and bound in found:
-                found[exclusive] = found.pop(bound)
-        if "integer" in found.get("type", ()) and "number" not in found["type"]:
-            found[NO_FRACTION] = True
-    return found
+            if keywords.pop(exclusive, False) and bound in keywords:
+                keywords[exclusive] = keywords.pop(bound)
+        if "integer" in keywords.get("type", ()) and "number" not in keywords["type"]:
+            keywords[NO_FRACTION] = True
+    return keywords

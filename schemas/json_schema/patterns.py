@@ -28,20 +28,24 @@ def check_pattern(pattern: str) -> None:
 
 
 def matches(pattern: str, text: str) -> bool | None:
-    """None if RE2 cannot run the pattern."""
+    """Returns whether a text matches a pattern, or None if RE2 cannot run the pattern."""
     compiled = _compile(pattern)
     return None if compiled is None else compiled.search(text.encode(errors="replace")) is not None
 
 
 def surely_matches(pattern: str, text: str) -> bool | None:
-    """Also None where libraries disagree: on `$` before a line break, and on which characters are digits or letters."""
+    """Works like `matches`, but also returns None where libraries disagree: on `$` before a line break, and on which
+    characters are digits or letters.
+    """
     return matches(pattern, text) if text.isascii() and text.isprintable() else None
 
 
 @lru_cache(maxsize=128)
 def _compile(pattern: str) -> Any:
     options = re2.Options()
-    options.max_mem, options.never_capture, options.log_errors = _MEMORY_BYTES, True, False
+    options.max_mem = _MEMORY_BYTES
+    options.never_capture = True
+    options.log_errors = False
     translated = _ESCAPE.sub(lambda escape: rf"\x{{{escape[1]}}}" if escape[1] else escape[0], pattern)
     try:
         return re2.compile(translated.encode(), options)

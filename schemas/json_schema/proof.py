@@ -28,14 +28,14 @@ class Proof:
         self._cases = Cases(self._budget)
 
     def compare(self, writer: tuple[Node, ...], reader: Node) -> list[Finding]:
-        """The writer's values fit all of its nodes.
+        """Returns the reasons why the reader may refuse a value that fits all of the writer's nodes.
 
         :raises TooComplexError: it takes too many steps
         """
         if reader is ANYTHING or any(are_same(node, reader, self._budget) for node in writer):
             return []
-        found = (finding for case in self._cases.of(writer) for finding in self._case(case, reader))
-        return self._search.solve((frozenset(writer), reader), lambda: found)
+        findings = (finding for case in self._cases.of(writer) for finding in self._case(case, reader))
+        return self._search.solve((frozenset(writer), reader), lambda: findings)
 
     def _case(self, case: Case, reader: Node) -> list[Finding]:
         return self._search.solve((frozenset(case.nodes), case.type, reader), lambda: self._keywords(case, reader))
@@ -83,7 +83,10 @@ class Proof:
         if case.type not in SIZES and (factor := reader.get("multipleOf")):
             factors = [*case.rules("multipleOf"), *([1] if case.type == "integer" else [])]
             # Libraries divide floats: for them, a multiple of 0.1 need not be one of 0.01.
-            if not any(each == factor or (type(each) is type(factor) is int and not each % factor) for each in factors):
+            if not any(
+                written == factor or (type(written) is type(factor) is int and not written % factor)
+                for written in factors
+            ):
                 yield self._say.stricter("multipleOf", factor)
         for keyword in (DYNAMIC, _UNEVALUATED.get(case.type, "")):
             if reader.get(keyword, ANYTHING) is not ANYTHING:
@@ -95,15 +98,15 @@ class Proof:
         if "anyOf" in reader:
             yield from closest(self._case(case, branch) for branch in reader["anyOf"])
         if "oneOf" in reader and not self._has_same(case, reader, "oneOf"):
-            if found := closest(self._case(case, branch) for branch in reader["oneOf"]):
-                yield from found
+            if findings := closest(self._case(case, branch) for branch in reader["oneOf"]):
+                yield from findings
             elif sum(not self._excludes(case, branch) for branch in reader["oneOf"]) > 1:
                 yield self._say.overlapping()
 
     def _conditions(self, case: Case, reader: Node) -> Iterator[Finding]:
         if "not" in reader and not self._excludes(case, reader["not"]):
             excluded = (reader["not"],)
-            if all(self.compare(excluded, each) for each in case.rules("not")):
+            if all(self.compare(excluded, negated) for negated in case.rules("not")):
                 yield self._say.undecided("`not`")
         if "if" in reader and not self._has_same(case, reader, "if", "then", "else"):
             for inner in self._cases.of((*case.nodes, reader["if"]), (case.type,)):
@@ -114,8 +117,8 @@ class Proof:
     def _items(self, case: Case, reader: Node) -> Iterator[Finding]:
         rest = max(len(node.get("prefixItems", ())) for node in (reader, *case.nodes))
         for index in range(int(min(rest + 1, -case.limit(lower=False)[0]))):
-            found = self.compare(case.item(index), item_schema(reader, index))
-            yield from under("[]" if index == rest else f"[{index}]", found)
+            findings = self.compare(case.item(index), item_schema(reader, index))
+            yield from under("[]" if index == rest else f"[{index}]", findings)
         if "contains" in reader and not self._has_same(case, reader, "contains", "minContains", "maxContains"):
             yield self._say.undecided("`contains`")
 
@@ -124,34 +127,37 @@ class Proof:
         for name in declared | reader.get("properties", {}):
             written = case.property(name)
             for schema in property_schemas(reader, name, in_doubt=True):
-                found = under(f".{name}", self.compare(written, schema))
-                if found and name not in declared and not written:
-                    found = [self._say.only_in_reader(name, lenient=True)]
-                elif found and schema is NOTHING and name not in reader.get("properties", ()):
-                    found = [self._say.only_in_writer(name)]
-                yield from found
+                findings = under(f".{name}", self.compare(written, schema))
+                if findings and name not in declared and not written:
+                    findings = [self._say.only_in_reader(name, lenient=True)]
+                elif findings and schema is NOTHING and name not in reader.get("properties", ()):
+                    findings = [self._say.only_in_writer(name)]
+                yield from findings
 
     def _other_properties(self, case: Case, reader: Node) -> Iterator[Finding]:
-        """Those that neither side names."""
+        """Compares the properties that neither side names."""
         patterns = reader.get("patternProperties", {})
         for pattern, schema in patterns.items():
             yield from under(f"./{pattern}/", self._unnamed(case, schema, pattern, skipped=set()))
         schema = reader.get("additionalProperties", ANYTHING)
-        found = under(".*", self._unnamed(case, schema, None, skipped=set(patterns)))
-        yield from [self._say.closed()] if found and schema is NOTHING else found
+        findings = under(".*", self._unnamed(case, schema, None, skipped=set(patterns)))
+        yield from [self._say.closed()] if findings and schema is NOTHING else findings
         if "propertyNames" in reader and self.compare((_STRING, *case.rules("propertyNames")), reader["propertyNames"]):
             is_closed = not self._unnamed(case, NOTHING, None, skipped=set())
             if not is_closed or not all(self._cases.allows(reader["propertyNames"], name) for name in _declared(case)):
                 yield self._say.stricter("propertyNames")
 
     def _unnamed(self, case: Case, schema: Node, pattern: str | None, skipped: set[str]) -> list[Finding]:
-        """For unnamed properties that match `pattern`, and none of `skipped`. One of the writer's nodes must tell."""
+        """Compares the unnamed properties that match `pattern`, and none of `skipped`.
+
+        One of the writer's nodes must tell.
+        """
 
         def by(node: Node) -> list[Finding]:
             own = node.get("patternProperties", {})
-            possible = [each for other, each in own.items() if other not in skipped]
+            possible = [subschema for other, subschema in own.items() if other not in skipped]
             possible = [own[pattern]] if pattern in own else [*possible, node.get("additionalProperties", ANYTHING)]
-            return [finding for each in possible for finding in self.compare((each,), schema)]
+            return [finding for subschema in possible for finding in self.compare((subschema,), schema)]
 
         return closest(map(by, case.nodes or (ANYTHING,)))
 
@@ -161,11 +167,11 @@ class Proof:
             if name not in required:
                 yield self._say.required(name, has_default=name in reader.defaults)
         for name, needed in reader.get("dependentRequired", {}).items():
-            present = required.union([name], *(each.get(name, ()) for each in case.rules("dependentRequired")))
+            present = required.union([name], *(rule.get(name, ()) for rule in case.rules("dependentRequired")))
             if not present.issuperset(needed) and NOTHING not in case.property(name):
                 yield self._say.stricter("the dependency", {name: needed})
         for name, schema in reader.get("dependentSchemas", {}).items():
-            known = (each[name] for each in case.rules("dependentSchemas") if name in each)
+            known = (rule[name] for rule in case.rules("dependentSchemas") if name in rule)
             for inner in self._cases.of((*case.nodes, *known), ("object",)):
                 yield from self._case(inner, schema) if NOTHING not in case.property(name) else ()
 

@@ -30,12 +30,16 @@ class JsonCodec:
     """A `formats.Codec`."""
 
     def __init__(self, root: Node, name: str) -> None:
-        self._root, self._name = root, name
+        self._root = root
+        self._name = name
         self._budget = Budget()
         self._validation = Validation(self._budget)
 
     def decode(self, data: bytes) -> Any:
-        """:raises InvalidRecordError: the data is not JSON, or does not fit"""
+        """Parses a record, and checks it against the schema.
+
+        :raises InvalidRecordError: the data is not JSON, or does not fit
+        """
         try:
             value = parse_json(data.decode())
         except json.JSONDecodeError as error:
@@ -53,7 +57,10 @@ class JsonCodec:
         return value
 
     def encode(self, value: Any) -> bytes:
-        """:raises InvalidRecordError: the value does not fit"""
+        """Checks a value against the schema, and returns its JSON.
+
+        :raises InvalidRecordError: the value does not fit
+        """
         try:
             text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
         except (ValueError, TypeError, RecursionError):
@@ -70,8 +77,9 @@ def _describe(error: Any) -> str:
     # An optional field is a union with null. Its real mistake is in the only alternative that has the right type.
     while len(fitting := _alternatives_of_right_type(error)) == 1:
         error = fitting[0]
-    path = "".join(f"[{each}]" if isinstance(each, int) else f".{each[:100]}" for each in error.absolute_path)
-    keyword, rule = error.validator, error.validator_value
+    path = "".join(f"[{step}]" if isinstance(step, int) else f".{step[:100]}" for step in error.absolute_path)
+    keyword = error.validator
+    rule = error.validator_value
     if keyword == "required":
         return f"{path}.{next(name for name in rule if name not in error.instance)} is missing"
     if keyword == "type":
@@ -83,7 +91,7 @@ def _describe(error: Any) -> str:
 
 
 def _alternatives_of_right_type(error: Any) -> list[ValidationError]:
-    """The first mistake for each of them."""
-    wrong = {each.relative_schema_path[0] for each in error.context if each.validator == "type" and not each.path}
-    first = {each.relative_schema_path[0]: each for each in reversed(error.context)}
-    return [each for index, each in first.items() if index not in wrong]
+    """Returns the first error of each alternative that allows the value's type."""
+    wrong = {cause.relative_schema_path[0] for cause in error.context if cause.validator == "type" and not cause.path}
+    first = {cause.relative_schema_path[0]: cause for cause in reversed(error.context)}
+    return [cause for index, cause in first.items() if index not in wrong]

@@ -23,7 +23,8 @@ class Validation:
     """With `exact`, a doubt raises `UndecidedError`. Otherwise, a pattern that RE2 cannot run refuses nothing."""
 
     def __init__(self, budget: Budget, *, exact: bool = False) -> None:
-        self._budget, self._is_exact = budget, exact
+        self._budget = budget
+        self._is_exact = exact
         keywords: dict[str, Any] = dict(Draft202012Validator.VALIDATORS) | {
             "pattern": self._pattern,
             "patternProperties": self._pattern_properties,
@@ -37,11 +38,17 @@ class Validation:
         self._class = validators.extend(Draft202012Validator, counted)
 
     def errors(self, node: Node, value: Any) -> Errors:
-        """:raises TooComplexError: the budget is spent"""
+        """Returns the ways in which a value violates a node.
+
+        :raises TooComplexError: the budget is spent
+        """
         yield from self._class(node).iter_errors(value)
 
     def allows(self, node: Node, value: Any) -> bool:
-        """:raises TooComplexError: the budget is spent"""
+        """Returns True if a value fits a node.
+
+        :raises TooComplexError: the budget is spent
+        """
         return next(self.errors(node, value), None) is None
 
     def _counted(self, function: Callable[..., Any]) -> Callable[..., Any]:
@@ -72,7 +79,9 @@ class Validation:
 
     def _is_declared(self, node: Node, name: str) -> bool:
         patterns = node.get("patternProperties", ())
-        return name in node.get("properties", ()) or any(self._matches(each, name) is not False for each in patterns)
+        return name in node.get("properties", ()) or any(
+            self._matches(pattern, name) is not False for pattern in patterns
+        )
 
     def _additional_properties(self, validator: Any, inner: Node, value: Any, node: Node) -> Errors:
         for name in value if isinstance(value, dict) else ():
@@ -84,26 +93,26 @@ class Validation:
             return
         self._doubt()
         applied = list(self._applied(node, value))
-        if any("additionalProperties" in each or "unevaluatedProperties" in each for each in applied):
+        if any("additionalProperties" in subschema or "unevaluatedProperties" in subschema for subschema in applied):
             return
         for name in value if "additionalProperties" not in node else ():
-            if not any(self._is_declared(each, name) for each in (node, *applied)):
+            if not any(self._is_declared(subschema, name) for subschema in (node, *applied)):
                 yield from validator.descend(value[name], inner, path=name)
 
     def _applied(self, node: Node, value: dict[str, Any]) -> Iterator[Node]:
-        """The subschemas that apply to this very object, and that it fits."""
-        inner = [each for keyword in COMBINATIONS for each in node.get(keyword, ())]
-        inner += [each for name, each in node.get("dependentSchemas", {}).items() if name in value]
+        """Yields the subschemas that apply to this very object, and that it fits."""
+        inner = [subschema for keyword in COMBINATIONS for subschema in node.get(keyword, ())]
+        inner += [subschema for name, subschema in node.get("dependentSchemas", {}).items() if name in value]
         if "if" in node:
             taken = ("if", "then") if self.allows(node["if"], value) else ("else",)
             inner += [node[keyword] for keyword in taken if keyword in node]
-        for each in inner:
-            if self.allows(each, value):
-                yield each
-                yield from self._applied(each, value)
+        for subschema in inner:
+            if self.allows(subschema, value):
+                yield subschema
+                yield from self._applied(subschema, value)
 
     def _multiple_of(self, validator: Any, factor: float, value: Any, node: Node) -> Errors:
-        """In decimal: the library divides floats, and finds that 19.99 is not a multiple of 0.01."""
+        """Checks `multipleOf` in decimal: the library divides floats, and finds 19.99 no multiple of 0.01."""
         if type(value) in (int, float):
             if isinstance(factor, float):
                 self._doubt()

@@ -31,13 +31,18 @@ class Verdict:
     """`lenient` leaves out all rules about properties that only one of the versions declares."""
 
     def __init__(self, versions: Versions, lenient: bool, draft: Draft) -> None:
-        self._say, self._is_lenient, self._draft = versions, lenient, draft
+        self._say = versions
+        self._is_lenient = lenient
+        self._draft = draft
         self._budget = Budget()
         self._search = Search(self._budget)
         self._parts: dict[Node, list[Node]] = {}
 
     def compare(self, writer: Node, reader: Node) -> list[Finding]:
-        """:raises TooComplexError: it takes too many steps"""
+        """Returns the changes that Confluent's rules refuse.
+
+        :raises TooComplexError: it takes too many steps
+        """
         return self._search.solve((writer, reader), lambda: self._compare(writer, reader))
 
     def _compare(self, writer: Node, reader: Node) -> list[Finding]:
@@ -45,7 +50,8 @@ class Verdict:
             return []
         if reader is NOTHING:
             return [self._say.not_allowed("present")]
-        written, read = self._split(writer) or [ANYTHING], self._split(reader)
+        written = self._split(writer) or [ANYTHING]
+        read = self._split(reader)
         if len(written) > 1 and len(read) == 1 and _branches(read[0]):
             return self._parts_to_union(writer, read[0])
         if read != [reader] or written != [writer]:
@@ -55,7 +61,7 @@ class Verdict:
         return list(self._single(writer, reader))
 
     def _split(self, node: Node) -> list[Node]:
-        """The parts that a value must all fit. Each is one type, union, list of values, `not` or `if`."""
+        """Returns the parts that a value must all fit. Each is one type, union, list of values, `not` or `if`."""
         if node not in self._parts:
             parts = [Node({key: node[key]}) for key in ("enum", "const", "not", "if", "anyOf", "oneOf") if key in node]
             implied = [name for name, keywords in _KEYWORDS.items() if not node.keys().isdisjoint(keywords)]
@@ -67,36 +73,41 @@ class Verdict:
         return self._parts[node]
 
     def _all_parts(self, written: list[Node], read: list[Node]) -> list[Finding]:
-        """Each part of the reader needs one of the writer for itself."""
-        found: list[Finding] = []
+        """Checks that each part of the reader has its own matching part in the writer."""
+        findings: list[Finding] = []
         for other in read:
             alike = sorted(written, key=other.keys().isdisjoint)
-            found += closest(self.compare(one, other) for one in alike)
-        if found or _have_partners(read, written, lambda other, one: self._fits(one, other)):
-            return found
+            findings += closest(self.compare(part, other) for part in alike)
+        if findings or _have_partners(read, written, lambda other, part: self._fits(part, other)):
+            return findings
         return [self._say.stricter("a further condition")]
 
     def _fits(self, writer: Node, reader: Node) -> bool:
         return not self.compare(writer, reader)
 
     def _parts_to_union(self, writer: Node, reader: Node) -> list[Finding]:
-        """One alternative that takes the whole writer is not enough: each part needs an alternative for itself."""
-        written, read = self._split(writer), _branches(reader)
+        """Compares a writer of several parts with a union.
+
+        One alternative that takes the whole writer is not enough: each part needs an alternative for itself.
+        """
+        written = self._split(writer)
+        read = _branches(reader)
         if "anyOf" in reader and _have_partners(written, read, self._fits):
             return []
-        attempts = [(part, reader) for part in written] + [(writer, each) for each in read]
-        if found := closest(self.compare(*attempt) for attempt in attempts):
-            return found
-        if self._draft >= Draft.V2019 and "anyOf" in reader and any(self._split(each)[1:] for each in read):
+        attempts = [(part, reader) for part in written] + [(writer, branch) for branch in read]
+        if findings := closest(self.compare(*attempt) for attempt in attempts):
+            return findings
+        if self._draft >= Draft.V2019 and "anyOf" in reader and any(self._split(branch)[1:] for branch in read):
             return []
         return [self._say.by_rule(f"has alternatives only in {self._say.reader}")]
 
     def _unions(self, writer: Node, reader: Node) -> list[Finding]:
-        """Each alternative of the writer needs one of the reader for itself."""
-        written, read = _branches(writer) or [writer], _branches(reader) or [reader]
-        found = [finding for one in written for finding in closest(self.compare(one, other) for other in read)]
-        if found or len(written) == 1:
-            return found
+        """Checks that each alternative of the writer has its own matching alternative in the reader."""
+        written = _branches(writer) or [writer]
+        read = _branches(reader) or [reader]
+        findings = [finding for branch in written for finding in closest(self.compare(branch, other) for other in read)]
+        if findings or len(written) == 1:
+            return findings
         if "anyOf" in writer and "oneOf" in reader:
             return [self._say.overlapping()]
         if _have_partners(written, read, self._fits):
@@ -115,8 +126,8 @@ class Verdict:
             if (values := listed_values(writer)) is None:
                 yield self._say.stricter(*next(iter(reader.items())))
             keys = set(map(value_key, allowed))
-            lost = [each for each in values or () if value_key(each) not in keys]
-            yield from (self._say.value_not_allowed(each, allowed) for each in lost)
+            lost = [value for value in values or () if value_key(value) not in keys]
+            yield from (self._say.value_not_allowed(value, allowed) for value in lost)
             if values is not None and not lost and ("const" in writer) != ("const" in reader):
                 yield self._say.by_rule("changes between const and enum")
         elif "type" not in writer:
@@ -143,38 +154,41 @@ class Verdict:
                 yield self._say.by_rule(f"has {keyword} 0 only in {self._say.reader}")
 
     def _arrays(self, writer: Node, reader: Node) -> list[Finding]:
-        """The `items` of an array do not stand for those of a tuple, nor the other way round."""
-        found = list(self._items(writer, reader))
-        if found or ("prefixItems" in writer) == ("prefixItems" in reader):
-            return found
+        """Compares two arrays. The `items` of an array do not stand for those of a tuple, nor the other way round."""
+        findings = list(self._items(writer, reader))
+        if findings or ("prefixItems" in writer) == ("prefixItems" in reader):
+            return findings
         if any(self._items(ANYTHING, reader)):
             return [self._say.by_rule("changes between an array and a tuple")]
         return []
 
     def _items(self, writer: Node, reader: Node) -> Iterator[Finding]:
-        written, read = writer.get("prefixItems", []), reader.get("prefixItems", [])
+        written = writer.get("prefixItems", [])
+        read = reader.get("prefixItems", [])
         rest = writer.get("items", ANYTHING), reader.get("items", ANYTHING)
         for index in range(max(len(written), len(read))):
-            one = written[index] if index < len(written) else rest[0]
-            yield from under(f"[{index}]", self.compare(one, read[index] if index < len(read) else rest[1]))
+            written_item = written[index] if index < len(written) else rest[0]
+            yield from under(f"[{index}]", self.compare(written_item, read[index] if index < len(read) else rest[1]))
         yield from under("[]", self.compare(*rest))
 
     def _properties(self, writer: Node, reader: Node) -> Iterator[Finding]:
-        written, read = writer.get("properties", {}), reader.get("properties", {})
+        written = writer.get("properties", {})
+        read = reader.get("properties", {})
         for name in written | read:
             if self._is_lenient and not (name in written and name in read):
                 continue
-            one, other = _property(writer, name), _property(reader, name)
-            found = under(f".{name}", self.compare(one, other))
-            if found and name not in written and one is ANYTHING:
-                found = [self._say.only_in_reader(name, lenient=False)]
-            elif found and name not in read and other is NOTHING:
-                found = [self._say.only_in_writer(name)]
-            yield from found
-        one, other = (each.get("additionalProperties", ANYTHING) for each in (writer, reader))
-        if not self._is_lenient or not {one, other} & {ANYTHING, NOTHING}:
-            found = under(".*", self.compare(one, other))
-            yield from [self._say.closed()] if found and other is NOTHING else found
+            written_property = _property(writer, name)
+            other = _property(reader, name)
+            findings = under(f".{name}", self.compare(written_property, other))
+            if findings and name not in written and written_property is ANYTHING:
+                findings = [self._say.only_in_reader(name, lenient=False)]
+            elif findings and name not in read and other is NOTHING:
+                findings = [self._say.only_in_writer(name)]
+            yield from findings
+        written_property, other = (node.get("additionalProperties", ANYTHING) for node in (writer, reader))
+        if not self._is_lenient or not {written_property, other} & {ANYTHING, NOTHING}:
+            findings = under(".*", self.compare(written_property, other))
+            yield from [self._say.closed()] if findings and other is NOTHING else findings
 
     def _requirements(self, writer: Node, reader: Node) -> Iterator[Finding]:
         for name in reader.get("required", ()):
@@ -193,19 +207,19 @@ class Verdict:
 
 
 def _have_partners(seekers: list[Node], others: list[Node], fits: Callable[[Node, Node], bool]) -> bool:
-    """True if each seeker can be paired with one of the others that it fits, and none of those is taken twice."""
+    """Returns True if each seeker can be paired with one of the others that it fits, and none is taken twice."""
     partners: dict[int, Node] = {}
 
-    def place(one: Node, tried: set[int]) -> bool:
+    def place(seeker: Node, tried: set[int]) -> bool:
         for index, other in enumerate(others):
-            if index not in tried and fits(one, other):
+            if index not in tried and fits(seeker, other):
                 tried.add(index)
                 if index not in partners or place(partners[index], tried):
-                    partners[index] = one
+                    partners[index] = seeker
                     return True
         return False
 
-    return all(place(one, set()) for one in seekers)
+    return all(place(seeker, set()) for seeker in seekers)
 
 
 def _of_type(node: Node, name: str) -> Node:
@@ -220,8 +234,10 @@ def _branches(part: Node) -> list[Node]:
 
 
 def _property(node: Node, name: str) -> Node:
-    """The schema that describes a property best."""
-    by_pattern = (each for pattern, each in node.get("patternProperties", {}).items() if matches(pattern, name))
+    """Returns the schema that describes a property best."""
+    by_pattern = (
+        subschema for pattern, subschema in node.get("patternProperties", {}).items() if matches(pattern, name)
+    )
     undeclared = next(by_pattern, node.get("additionalProperties", ANYTHING))
     declared: Node = node.get("properties", {}).get(name, undeclared)
     return declared

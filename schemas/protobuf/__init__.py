@@ -23,7 +23,10 @@ _SYNTAX_ERROR: Final = re.compile(r"\d: (Expected|Missing|Reached end)|^the (sch
 
 
 def check(schema: Schema) -> Forms:
-    """A descriptor is stored as source text too, and that text must compile: the compiler checks more than a pool."""
+    """Checks a schema, and returns its forms.
+
+    A descriptor is stored as source text too, and that text must compile: the compiler checks more than a pool.
+    """
     loaded = load(schema)
     if loaded.is_repaired:  # printing would change its options, imports or names
         return Forms(schema.text, schema.text, loaded.hazard)
@@ -43,7 +46,7 @@ def check(schema: Schema) -> Forms:
 
 
 def render(schema: Schema, form: str) -> str:
-    """The form "serialized" is the `FileDescriptorProto` in Base64."""
+    """Returns the text of a schema. The form "serialized" is the `FileDescriptorProto` in Base64."""
     if form == "ignore_extensions":
         raise InvalidSchemaError("the format ignore_extensions is not supported; leave it out")
     if form == WELL_FORMED:
@@ -61,10 +64,10 @@ def render(schema: Schema, form: str) -> str:
 
 
 def compare(new: Schema, old: Schema, direction: Direction, *, lenient: bool = False) -> list[Difference]:
-    """`lenient` makes no difference for Protobuf."""
+    """Returns the differences between two versions. `lenient` makes no difference for Protobuf."""
     return compare_files(load(new), load(old), direction)
 
 
 def codec(schema: Schema, message: str = "") -> Codec:
-    """It decodes whichever message a record's indexes name. `message` may leave out the package."""
+    """Returns a codec that decodes whichever message a record's indexes name. `message` may leave out the package."""
     return IndexedCodec(load(schema, for_records=True), message)

@@ -34,7 +34,7 @@ def _field(name: str, number: int, kind: str, label: str = "OPTIONAL") -> str:
 
 
 def _fields(**kinds: str) -> str:
-    """Single fields with the numbers 1, 2, 3 and so on."""
+    """Returns single fields with the numbers 1, 2, 3 and so on."""
     return " ".join(f"field {{ {_field(name, number, kinds[name])} }}" for number, name in enumerate(kinds, 1))
 
 

@@ -20,15 +20,16 @@ from .files import LoadedFile
 def compare_files(new: LoadedFile, old: LoadedFile, direction: Direction) -> list[Difference]:
     """Returns the incompatible changes, then the hazards."""
     writer, reader = (old, new) if direction == Direction.BACKWARD else (new, old)
-    found = _Comparison(_Version(writer), _Version(reader), Roles(direction)).differences()
-    return sorted(dict.fromkeys(found), key=lambda difference: not difference.is_incompatible)
+    differences = _Comparison(_Version(writer), _Version(reader), Roles(direction)).differences()
+    return sorted(dict.fromkeys(differences), key=lambda difference: not difference.is_incompatible)
 
 
 class _Version:
     """A file, with the declarations of all types that it can use: a pool does not tell what they reserve."""
 
     def __init__(self, loaded: LoadedFile) -> None:
-        self.package, self.pool = loaded.file.package, loaded.pool
+        self.package = loaded.file.package
+        self.pool = loaded.pool
         self.indexes: dict[str, Indexes] = {
             name: indexes for name, indexes, message in messages_of(loaded.file) if not message.options.map_entry
         }
@@ -41,12 +42,12 @@ class _Version:
                 self.enums |= {qualified(name, enum.name): enum for enum in message.enum_type}
 
     def fields(self, name: str) -> dict[int, Any]:
-        """The fields and extensions of a message, by number."""
+        """Returns the fields and extensions of a message, by number."""
         message = self.pool.FindMessageTypeByName(name)
         return {field.number: field for field in (*message.fields, *self.pool.FindAllExtensions(message))}
 
     def oneofs(self, name: str) -> dict[int, str]:
-        """The oneof of each field that has one. proto3's `optional` is a oneof only in descriptors."""
+        """Returns the oneof of each field that has one. proto3's `optional` is a oneof only in descriptors."""
         message = self.messages[name]
         fields = (field for field in message.field if field.HasField("oneof_index") and not field.proto3_optional)
         return {field.number: message.oneof_decl[field.oneof_index].name for field in fields}
@@ -54,7 +55,9 @@ class _Version:
 
 class _Comparison:
     def __init__(self, writer: _Version, reader: _Version, roles: Roles) -> None:
-        self._writer, self._reader, self._roles = writer, reader, roles
+        self._writer = writer
+        self._reader = reader
+        self._roles = roles
         self._reached = [name for name in writer.indexes if name in reader.indexes]
         self._seen: set[object] = set(self._reached)
 
@@ -70,7 +73,8 @@ class _Comparison:
     def _positions(self) -> Iterator[Difference]:
         moved = set()
         for name, indexes in self._writer.indexes.items():
-            path, now = name.removeprefix(f"{self._writer.package}."), self._reader.indexes.get(name)
+            path = name.removeprefix(f"{self._writer.package}.")
+            now = self._reader.indexes.get(name)
             if now is None:
                 remedy = self._roles.advice("Keep the message, even if it is unused.", "Put it in an imported file.")
                 yield Difference(
@@ -85,11 +89,14 @@ class _Comparison:
 
     def _message(self, name: str) -> Iterator[Difference]:
         path = short_name(self._writer.pool.FindMessageTypeByName(name))
-        written, read = self._writer.fields(name), self._reader.fields(name)
+        written = self._writer.fields(name)
+        read = self._reader.fields(name)
         old, new = self._roles.old_and_new(written, read)
-        were_in, are_in = self._writer.oneofs(name), self._reader.oneofs(name)
+        were_in = self._writer.oneofs(name)
+        are_in = self._reader.oneofs(name)
         for number in sorted(written.keys() & read.keys()):
-            writer, reader = written[number], read[number]
+            writer = written[number]
+            reader = read[number]
             # Confluent's registry compares neither extensions nor a field that enters or leaves a oneof.
             is_unchecked = writer.is_extension or reader.is_extension or were_in.get(number) != are_in.get(number)
             for difference in self._field(f"{path}.{new[number].name}", writer, reader):
@@ -101,8 +108,8 @@ class _Comparison:
                 yield Difference(f"{path}.{field.name}", problem, remedy)
         yield from self._oneofs(path, written, read, were_in, are_in)
         reserved = self._roles.old_and_new(self._writer, self._reader)[0].messages[name].reserved_range
-        old_numbers, new_numbers = ({_key(field): field.number for field in each.values()} for each in (old, new))
-        yield from _numbers(path, old_numbers, new_numbers, [range(each.start, each.end) for each in reserved])
+        old_numbers, new_numbers = ({_key(field): field.number for field in fields.values()} for fields in (old, new))
+        yield from _numbers(path, old_numbers, new_numbers, [range(span.start, span.end) for span in reserved])
 
     def _field(self, path: str, writer: Any, reader: Any) -> Iterator[Difference]:
         yield from type_changes(path, writer, reader, self._roles)
@@ -125,16 +132,18 @@ class _Comparison:
     def _oneofs(
         self, path: str, written: dict[int, Any], read: dict[int, Any], were_in: dict[int, str], are_in: dict[int, str]
     ) -> Iterator[Difference]:
-        kept, remedy = set(were_in.values()) & set(are_in.values()), "Keep each field in or out of its oneof."
+        kept = set(were_in.values()) & set(are_in.values())
+        remedy = "Keep each field in or out of its oneof."
         for number, field in written.items():
-            was_in, is_in = were_in.get(number), are_in.get(number)
+            was_in = were_in.get(number)
+            is_in = are_in.get(number)
             if was_in and number in read and is_required(read[number]):
                 yield Difference(f"{path}.{field.name}", self._roles.changed(f"the oneof {was_in}", "required"), remedy)
             elif was_in in kept and number not in read:
                 way_out = self._roles.advice("Keep the field.", "Add it outside the oneof.")
                 yield Difference(f"{path}.{field.name}", f"of the oneof {was_in} {self._roles.only_written}", way_out)
             elif was_in != is_in and (was_in in kept or is_in in kept):
-                places = (f"the oneof {each}" if each else "no oneof" for each in (was_in, is_in))
+                places = (f"the oneof {oneof}" if oneof else "no oneof" for oneof in (was_in, is_in))
                 is_refused = was_in is None or was_in in kept
                 yield Difference(f"{path}.{field.name}", self._roles.changed(*places), remedy, is_refused)
         for oneof in sorted(set(are_in.values()) - kept):
@@ -150,8 +159,8 @@ class _Comparison:
             return
         old, new = self._roles.old_and_new(self._writer.enums[writer.full_name], self._reader.enums[reader.full_name])
         path = short_name(self._roles.old_and_new(writer, reader)[1])
-        old_numbers, new_numbers = ({value.name: value.number for value in each.value} for each in (old, new))
-        reserved = [range(each.start, each.end + 1) for each in old.reserved_range]
+        old_numbers, new_numbers = ({value.name: value.number for value in enum.value} for enum in (old, new))
+        reserved = [range(span.start, span.end + 1) for span in old.reserved_range]
         yield from _numbers(path, old_numbers, new_numbers, reserved)
         if not reader.is_closed:  # an open enum keeps the numbers that it has no name for
             return
@@ -174,6 +183,6 @@ def _numbers(path: str, old: dict[str, int], new: dict[str, int], reserved: list
         if old.get(name, number) != number:
             problem = f"changed its number from {old[name]} to {number}, so its data is lost or taken for another's"
             yield hazard(f"{path}.{name}", problem, f"Give it the number {old[name]} again.")
-        if any(number in each for each in reserved):
+        if any(number in span for span in reserved):
             problem = f"has the number {number}, which was reserved: older records may use it for something else"
             yield hazard(f"{path}.{name}", problem, "Use a number that was never used.")

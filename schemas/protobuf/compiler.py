@@ -40,7 +40,9 @@ class Compiled(NamedTuple):
 
 
 def compile_source(text: str, imports: Mapping[str, FileDescriptorProto], added: Sequence[str] = ()) -> Compiled:
-    """`imports` has all that it needs. The file imports those in `added` too, although the text does not say so.
+    """Compiles a text, for which `imports` must have all files that it needs.
+
+    The file imports those in `added` too, although the text does not say so.
 
     :raises InvalidSchemaError: with the compiler's errors
     """
@@ -71,7 +73,8 @@ def _compile_known(folder: Path, text: str, names: Mapping[str, str]) -> tuple[s
         output = (folder / "errors").read_text(encoding="utf-8", errors="replace").replace(f"{folder}/", "")
         unknown = set(_UNKNOWN_OPTION.findall(output))
         if not unknown or (rest := source.without_options(text, unknown)) == text:
-            rest, hazard = repairs.repaired(text, output), hazard or _errors(output, names)
+            rest = repairs.repaired(text, output)
+            hazard = hazard or _errors(output, names)
         if rest == text:
             break
         text = rest

@@ -37,7 +37,7 @@ def fields_of(file: FileDescriptorProto) -> Iterator[tuple[str, FieldDescriptorP
 
 
 def import_lists(file: FileDescriptorProto) -> list[Any]:
-    """The file's own lists of imported names. Edition 2024 has a second one, for `import option`."""
+    """Returns the file's own lists of imported names. Edition 2024 has a second one, for `import option`."""
     return [getattr(file, name) for name in ("dependency", "option_dependency") if hasattr(file, name)]
 
 
@@ -46,12 +46,12 @@ def qualified(scope: str, name: str) -> str:
 
 
 def short_name(descriptor: Any) -> str:
-    """The name of a message or an enum without its package: `Order.Address`."""
+    """Returns the name of a message or an enum without its package: `Order.Address`."""
     return str(descriptor.full_name.removeprefix(f"{descriptor.file.package}."))
 
 
 def scalar_name(field_type: int) -> str:
-    """The keyword for a type: `int32`."""
+    """Returns the keyword for a type: `int32`."""
     return Field.Type.Name(field_type).removeprefix("TYPE_").lower()  # type: ignore[arg-type]
 
 
@@ -61,7 +61,7 @@ def default_json_name(name: str) -> str:
 
 
 def unknown_numbers(message: Any) -> list[int]:
-    """The numbers of the fields that were parsed, but that the message's type does not have."""
+    """Returns the numbers of the fields that were parsed, but that the message's type does not have."""
     fields: Any = unknown_fields.UnknownFieldSet(message)
     return [field.field_number for field in fields]
 
@@ -79,7 +79,8 @@ def is_packed(field: Any) -> bool:
         return bool(field.is_packed)
     if not is_repeated(field) or field.cpp_type in (field.CPPTYPE_STRING, field.CPPTYPE_MESSAGE):
         return False
-    options, file = field.GetOptions(), FileDescriptorProto.FromString(field.file.serialized_pb)
+    options = field.GetOptions()
+    file = FileDescriptorProto.FromString(field.file.serialized_pb)
     return bool(options.packed if options.HasField("packed") else file.syntax == "proto3")
 
 
@@ -88,7 +89,7 @@ def is_map(field: Any) -> bool:
 
 
 def type_name(field: Any) -> str:
-    """The type of a field from a pool, for a sentence."""
+    """Returns the type of a field from a pool, for a sentence."""
     if is_map(field):
         return "map<{}, {}>".format(*map(type_name, field.message_type.fields))
     named = field.message_type or field.enum_type

@@ -65,14 +65,18 @@ def have_one_encoding(writer: Any, reader: Any) -> bool:
         return is_map(writer) and is_map(reader)
     if writer.message_type or reader.message_type:
         return type_name(writer) == type_name(reader) and writer.type == reader.type
-    return writer.type == reader.type or any(writer.type in each and reader.type in each for each in _ENCODINGS)
+    return writer.type == reader.type or any(
+        writer.type in encoding and reader.type in encoding for encoding in _ENCODINGS
+    )
 
 
 def type_changes(path: str, writer: Any, reader: Any, roles: Roles) -> Iterator[Difference]:
     changed = roles.changed(type_name(writer), type_name(reader))
     if not have_one_encoding(writer, reader):
         yield Difference(path, changed, NEW_FIELD)
-    elif writer.type != reader.type and not any(reader.type in each.get(writer.type, ()) for each in _ENCODINGS):
+    elif writer.type != reader.type and not any(
+        reader.type in encoding.get(writer.type, ()) for encoding in _ENCODINGS
+    ):
         outcome = "fails on bytes that are not UTF-8" if writer.type == Field.TYPE_BYTES else "misreads some values"
         yield hazard(path, f"{changed}, so {roles.reader} {outcome}", NEW_FIELD)
     elif _default(writer) != _default(reader) and not is_repeated(writer) and not is_repeated(reader):
@@ -100,7 +104,10 @@ def label_changes(path: str, writer: Any, reader: Any, roles: Roles) -> Iterator
 
 
 def _is_labeled_number(field: Any) -> bool:
-    """Confluent's registry compares the labels only of these, and a plain proto3 field has none."""
+    """Returns True for a numeric field with a label.
+
+    Confluent's registry compares the labels only of these, and a plain proto3 field has none.
+    """
     is_number = not field.message_type and field.type not in (Field.TYPE_STRING, Field.TYPE_BYTES)
     return is_number and (is_repeated(field) or field.has_presence)
 

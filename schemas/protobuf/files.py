@@ -43,7 +43,9 @@ class LoadedFile:
 
 @functools.lru_cache(maxsize=16)
 def load(schema: Schema, *, for_records: bool = False) -> LoadedFile:
-    """`for_records` lets a descriptor do without imports that it takes no types from, such as those with options.
+    """Loads a schema and its imports into a pool.
+
+    `for_records` lets a descriptor do without imports that it takes no types from, such as those with options.
 
     :raises InvalidSchemaError: the schema or an import is invalid or missing
     """
@@ -90,7 +92,7 @@ class _Loader:
             compiled = Compiled(_parse_descriptor(content) if isinstance(content, str) else content)
         file = compiled.file
         file.name = name  # by which others import it; registries give all files the same name
-        missing = [each for names in import_lists(file) for each in names if not self.require(each)]
+        missing = [imported for names in import_lists(file) for imported in names if not self.require(imported)]
         if missing and not self._for_records:
             raise InvalidSchemaError(self._missing(missing[0]))
         if missing:
@@ -108,20 +110,24 @@ class _Loader:
         return compiled
 
     def _compile(self, name: str, text: str) -> Compiled:
-        """Like Confluent's registry, it ignores imports that nothing provides, and finds types in any reference."""
-        named = {each.name: each.strings[0][0] for each in source.import_statements(text)}
-        missing = [each for each in named if not self.require(each)]
+        """Compiles the text of one file.
+
+        Like Confluent's registry, it ignores imports that nothing provides, and finds types in any reference.
+        """
+        named = {statement.name: statement.strings[0][0] for statement in source.import_statements(text)}
+        missing = [imported for imported in named if not self.require(imported)]
         if not_installed := built_in.NAMES.intersection(missing):
             raise InvalidSchemaError(self._missing(min(not_installed)))
         faults = [
-            f"{source.position(text, named[each])}: {self._missing(each)}." for each in missing[:_NAMES_SHOWN_MAX]
+            f"{source.position(text, named[imported])}: {self._missing(imported)}."
+            for imported in missing[:_NAMES_SHOWN_MAX]
         ]
         try:
             compiled, added = self._compile_with_references(name, text, named, missing)
         except InvalidSchemaError as error:
             raise InvalidSchemaError(" ".join([*faults, str(error)])) from None
         if added:
-            shown = ", ".join(each[:200] for each in added[:_NAMES_SHOWN_MAX])
+            shown = ", ".join(reference[:200] for reference in added[:_NAMES_SHOWN_MAX])
             faults.append(f"it uses a reference that it does not import; import it by its name ({shown}).")
         faults += filter(None, [compiled.hazard])
         if not faults:
@@ -132,18 +138,18 @@ class _Loader:
     def _compile_with_references(
         self, name: str, text: str, named: Collection[str], missing: list[str]
     ) -> tuple[Compiled, list[str]]:
-        """Also returns the references that the text does not import, if it needs any of them."""
-        empty = {each: FileDescriptorProto() for each in missing}
+        """Compiles a text, and also returns the references that it does not import, if it needs any of them."""
+        empty = {imported: FileDescriptorProto() for imported in missing}
         try:
             return compile_source(text, self.files | self._unrestored | empty), []
         except InvalidSchemaError as error:
             # A file comes after those that it needs, so its references are among the earlier ones.
-            added = [each for each in takewhile(name.__ne__, self._given) if each not in named]
+            added = [reference for reference in takewhile(name.__ne__, self._given) if reference not in named]
             if not added:
                 raise
             try:
-                for each in added:
-                    self.require(each)
+                for reference in added:
+                    self.require(reference)
             except InvalidSchemaError:
                 raise error from None
         return compile_source(text, self.files | self._unrestored | empty, added), added

@@ -19,10 +19,10 @@ _ESCAPED: Final = re.compile(r'["\\\x00-\x1f\x7f]')
 
 
 def quoted(value: str | bytes) -> str:
-    """A literal of the language."""
+    """Returns a value as a string literal of Protobuf's language."""
     if isinstance(value, bytes):
         return f'"{text_encoding.CEscape(value, False)}"'
-    return '"' + _ESCAPED.sub(lambda found: text_encoding.CEscape(found[0].encode(), False), value) + '"'
+    return '"' + _ESCAPED.sub(lambda match: text_encoding.CEscape(match[0].encode(), False), value) + '"'
 
 
 def indented(text: str) -> str:
@@ -30,7 +30,7 @@ def indented(text: str) -> str:
 
 
 def listed(opening: str, items: Sequence[str], closing: str) -> str:
-    """One item on each line, with commas."""
+    """Puts one item on each line, with commas."""
     return "\n".join([opening, indented(",\n".join(items)), closing]) if items else opening + closing
 
 
@@ -48,13 +48,16 @@ class OptionPrinter:
             return []
         fields = self._set_fields(self._with_extensions(owner.options))
         if self._normalize:
-            fields.sort(key=lambda each: self._name(each[0]))
+            fields.sort(key=lambda pair: self._name(pair[0]))
         else:
-            fields.sort(key=lambda each: order.index(each[0].number) if each[0].number in order else len(order))
+            fields.sort(key=lambda pair: order.index(pair[0].number) if pair[0].number in order else len(order))
         return [line for field, value in fields for line in self._assign(self._name(field), field, value)]
 
     def _with_extensions(self, options: Any) -> Any:
-        """Custom options are unknown fields until the schema's own pool reads them."""
+        """Parses options again with the schema's extensions.
+
+        Custom options are unknown fields until the schema's own pool reads them.
+        """
         if options.uninterpreted_option:
             raise InvalidSchemaError("the descriptor has options that were not compiled; send the source text")
         try:
@@ -71,17 +74,17 @@ class OptionPrinter:
             raise InvalidSchemaError(
                 f"the option {unknown[0]} of {message.DESCRIPTOR.name} is unknown; import the file that defines it"
             )
-        fields = sorted(message.ListFields(), key=lambda each: each[0].number)
+        fields = sorted(message.ListFields(), key=lambda pair: pair[0].number)
         if not self._normalize or message.DESCRIPTOR.full_name == _FEATURES:
             return fields
         # Generated code lacks these options, and its descriptor must have the same normalized text as the source.
-        return [each for each in fields if each[0].GetOptions().retention != FieldOptions.RETENTION_SOURCE]
+        return [pair for pair in fields if pair[0].GetOptions().retention != FieldOptions.RETENTION_SOURCE]
 
     def _name(self, field: Any) -> str:
         if not field.is_extension:
             return str(field.name)
         is_hidden = field.full_name.partition(".")[0] in self._inner_names
-        return f"({'.' * is_hidden}{field.full_name})"
+        return f"(.{field.full_name})" if is_hidden else f"({field.full_name})"
 
     def _assign(self, name: str, field: Any, value: Any) -> Iterator[str]:
         if is_repeated(field):
@@ -94,13 +97,13 @@ class OptionPrinter:
 
     def _value(self, field: Any, value: Any) -> str:
         if field.message_type:
-            return listed("{", [self._member(*each) for each in self._set_fields(value)], "}")
+            return listed("{", [self._member(*pair) for pair in self._set_fields(value)], "}")
         if field.enum_type and value in field.enum_type.values_by_number:
             return str(field.enum_type.values_by_number[value].name)
         return quoted(value) if isinstance(value, str | bytes) else repr(value).lower()
 
     def _member(self, field: Any, value: Any) -> str:
-        """A field inside an option's value, in Protobuf's text format."""
+        """Prints a field inside an option's value, in Protobuf's text format."""
         name = field.name
         if field.is_extension:
             name = f"[{field.full_name}]"

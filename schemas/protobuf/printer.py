@@ -43,13 +43,16 @@ class _Scope:
         message = self.messages.get(field.type_name)
         if message is None or not message.options.map_entry:
             return message is not None and field.type == Field.TYPE_GROUP
-        if field.label != Field.LABEL_REPEATED or [each.number for each in message.field] != [1, 2]:
+        if field.label != Field.LABEL_REPEATED or [member.number for member in message.field] != [1, 2]:
             raise InvalidSchemaError(f"the map {field.name} must be repeated, and have the fields key = 1, value = 2")
         return True
 
 
 def print_file(loaded: LoadedFile, *, normalize: bool = False) -> str:
-    """`normalize` gives types their full names, and sorts imports, options, fields, enum values and reservations."""
+    """Returns the source text of a file.
+
+    `normalize` gives types their full names, and sorts imports, options, fields, enum values and reservations.
+    """
     return _Printer(loaded, normalize).file()
 
 
@@ -112,7 +115,8 @@ class _Printer:
 
     def _body(self, message: DescriptorProto, outer: _Scope) -> Iterator[_Statement]:
         scope = _Scope(qualified(outer.name, message.name), message.nested_type, [*message.field, *message.extension])
-        members, oneofs = [], dict[int, list[_Statement]]()
+        members = []
+        oneofs = dict[int, list[_Statement]]()
         for field in self._sorted(message.field, "number"):
             if field.HasField("oneof_index") and not field.proto3_optional:
                 oneofs.setdefault(field.oneof_index, []).append(self._field(field, scope))
@@ -122,8 +126,8 @@ class _Printer:
             oneof = message.oneof_decl[index]
             members.append(_group("oneofs", f"oneof {oneof.name}", [*self._option_statements(oneof), *fields]))
         last = _ENUM_NUMBER_MAX - 1 if message.options.message_set_wire_format else _FIELD_NUMBER_MAX
-        for each in self._sorted(message.extension_range, "start"):
-            text = f"extensions {_range(each.start, each.end - 1, last)}{_brackets(self._options.assignments(each))};"
+        for span in self._sorted(message.extension_range, "start"):
+            text = f"extensions {_range(span.start, span.end - 1, last)}{_brackets(self._options.assignments(span))};"
             members.append(_Statement("ranges", text))
         yield from self._reserved(message, 1, last)
         yield from self._option_statements(message)
@@ -152,7 +156,9 @@ class _Printer:
         return "optional " if is_written else ""
 
     def _extends(self, fields: Iterable[FieldDescriptorProto], scope: _Scope) -> Iterator[_Statement]:
-        for extendee, some in itertools.groupby(self._sorted(fields, "extendee", "number"), lambda each: each.extendee):
+        for extendee, some in itertools.groupby(
+            self._sorted(fields, "extendee", "number"), lambda field: field.extendee
+        ):
             yield _group("extends", f"extend {extendee}", [self._field(field, scope) for field in some])
 
     def _enum(self, enum: EnumDescriptorProto) -> str:
@@ -163,8 +169,11 @@ class _Printer:
         return _block(f"{_visibility(enum)}enum {enum.name}", statements)
 
     def _reserved(self, owner: Any, past_end: int, last: int) -> Iterator[_Statement]:
-        """`past_end` is 1 for messages, whose ranges exclude their end, and 0 for enums."""
-        ranges = [_range(each.start, each.end - past_end, last) for each in self._sorted(owner.reserved_range, "start")]
+        """Yields the `reserved` statements of a message or an enum.
+
+        `past_end` is 1 for messages, whose ranges exclude their end, and 0 for enums.
+        """
+        ranges = [_range(span.start, span.end - past_end, last) for span in self._sorted(owner.reserved_range, "start")]
         names = sorted(owner.reserved_name) if self._normalize else owner.reserved_name
         names = [name if self._syntax == "editions" and name.isidentifier() else quoted(name) for name in names]
         yield from (_Statement("reserved", f"reserved {', '.join(items)};") for items in (ranges, names) if items)
@@ -172,9 +181,10 @@ class _Printer:
     def _service(self, service: descriptor_pb2.ServiceDescriptorProto) -> str:
         statements = self._option_statements(service)
         for method in service.method:
-            request = "stream " * method.client_streaming + method.input_type
-            response = "stream " * method.server_streaming + method.output_type
-            head, options = f"rpc {method.name} ({request}) returns ({response})", self._option_statements(method)
+            request = f"stream {method.input_type}" if method.client_streaming else method.input_type
+            response = f"stream {method.output_type}" if method.server_streaming else method.output_type
+            head = f"rpc {method.name} ({request}) returns ({response})"
+            options = self._option_statements(method)
             statements.append(_Statement("methods", _block(head, options) if options else f"{head};"))
         return _block(f"service {service.name}", statements)
 
@@ -196,8 +206,8 @@ def _block(head: str, statements: Iterable[_Statement]) -> str:
 
 
 def _group(section: str, head: str, statements: list[_Statement]) -> _Statement:
-    """A block that does not open a scope."""
-    return _Statement(section, _block(head, statements), sum(each.implied_messages for each in statements))
+    """Returns a block that does not open a scope."""
+    return _Statement(section, _block(head, statements), sum(statement.implied_messages for statement in statements))
 
 
 def _brackets(options: list[str]) -> str:

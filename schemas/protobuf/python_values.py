@@ -40,7 +40,7 @@ def to_python(value: Any, kind: str, path: str) -> Any:
 
 
 def from_python(value: Any, kind: str, path: str) -> Any:
-    """The reverse of `to_python`. A Decimal or UUID fits a string.
+    """Reverses `to_python`. A Decimal or UUID fits a string.
 
     :raises InvalidRecordError: it would change
     """
@@ -79,9 +79,11 @@ def converted(descriptor: Any, value: Any, path: str, convert: Callable[[Any, st
         inner = f"{path}.{name}"
         if is_map(field) and isinstance(item, dict):
             keys, values = field.message_type.fields
-            result[name] = {single(keys, key, inner + "{}"): single(values, each, inner) for key, each in item.items()}
+            result[name] = {
+                single(keys, key, inner + "{}"): single(values, element, inner) for key, element in item.items()
+            }
         elif not is_repeated(field):
             result[name] = single(field, item, inner)
         elif isinstance(item, list | tuple):
-            result[name] = [single(field, each, inner) for each in item]
+            result[name] = [single(field, element, inner) for element in item]
     return result

@@ -34,7 +34,7 @@ def from_json(descriptor: Any, value: Any) -> Any:
 
 
 def why_unreadable(descriptor: Any, data: bytes, path: str, depth: int = 0) -> str:
-    """For bytes that the library could not parse."""
+    """Explains why the library could not parse these bytes."""
     for number, field_bytes, content in split_fields(data):
         try:
             new_message(descriptor).MergeFromString(field_bytes)
@@ -58,8 +58,8 @@ def _messages_in(message: Any, path: str) -> Iterator[tuple[Any, str]]:
             inner = value.values() if field.message_type.fields_by_number[2].message_type else ()
         else:
             inner = () if not field.message_type else value if is_repeated(field) else [value]
-        for each in inner:
-            yield from _messages_in(each, f"{path}.{field.name}")
+        for child in inner:
+            yield from _messages_in(child, f"{path}.{field.name}")
 
 
 def check_message(outermost: Any, name: str) -> None:
@@ -75,12 +75,12 @@ def check_message(outermost: Any, name: str) -> None:
                 raise InvalidRecordError(f"{path}.{field.name} is required and missing")
         for field, value in message.ListFields():
             strings = () if field.type != Field.TYPE_STRING else value if is_repeated(field) else [value]
-            if any(isinstance(each, bytes) for each in strings):
+            if any(isinstance(string, bytes) for string in strings):
                 raise InvalidRecordError(f"{path}.{field.name} is not a valid string")
 
 
 def why_no_json(outermost: Any, name: str) -> str:
-    """For a message that the library could not turn into JSON."""
+    """Explains why the library could not turn a message into JSON."""
     for message, path in _messages_in(outermost, name):
         kind = message.DESCRIPTOR.full_name
         try:
@@ -103,7 +103,8 @@ def json_leaves(descriptor: Any, value: Any, path: str) -> Iterator[tuple[Any, A
     fields = {name: field for field in descriptor.fields for name in (field.json_name, field.name)}
     taken: dict[str, str] = {}
     for key, item in value.items():
-        field, inner = fields.get(key), f"{path}.{str(key)[:100]}"
+        field = fields.get(key)
+        inner = f"{path}.{str(key)[:100]}"
         if field is None and not (str(key).startswith("[") and descriptor.extension_ranges):
             raise InvalidRecordError(f"{inner} is not in the schema")
         if field is None:
@@ -116,11 +117,13 @@ def json_leaves(descriptor: Any, value: Any, path: str) -> Iterator[tuple[Any, A
 
 
 def _field_leaves(field: Any, value: Any, path: str) -> Iterator[tuple[Any, Any, str]]:
-    kind, items = field, [value]
+    kind = field
+    items = [value]
     if is_map(field):
         if not isinstance(value, dict):
             raise InvalidRecordError(f"{path} must be an object")
-        kind, items = field.message_type.fields_by_number[2], list(value.values())
+        kind = field.message_type.fields_by_number[2]
+        items = list(value.values())
     elif is_repeated(field):
         if not isinstance(value, list):
             raise InvalidRecordError(f"{path} must be a list")

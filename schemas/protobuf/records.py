@@ -80,8 +80,8 @@ def _counted_without_maps(names: dict[Indexes, str]) -> dict[Indexes, str]:
 
 
 def message_names(loaded: LoadedFile) -> dict[Indexes, str]:
-    """The full name of the message that each of a record's possible indexes stand for."""
-    names = {indexes: name for name, indexes, each in messages_of(loaded.file) if not each.options.map_entry}
+    """Returns the full name of the message that each of a record's possible indexes stand for."""
+    names = {indexes: name for name, indexes, message in messages_of(loaded.file) if not message.options.map_entry}
     # Confluent's JavaScript serializer does not count maps. Its indexes are tried where they can mean nothing else.
     return names | {indexes: name for indexes, name in _counted_without_maps(names).items() if indexes not in names}
 
@@ -96,11 +96,11 @@ class IndexedCodec:
         if not self._names:
             raise InvalidSchemaError("the schema has no message")
         wanted = (message.removeprefix("."), qualified(loaded.file.package, message))
-        found = [indexes for indexes, name in self._names.items() if name in wanted or not message]
-        if not found:
+        candidates = [indexes for indexes, name in self._names.items() if name in wanted or not message]
+        if not candidates:
             names = ", ".join(list(dict.fromkeys(self._names.values()))[:20])
             raise InvalidSchemaError(f"the schema has no message {message}; it has {names}")
-        self.indexes = found[0]
+        self.indexes = candidates[0]
 
     def decode(self, data: bytes) -> Any:
         codec, rest = self._split(data)
@@ -111,7 +111,7 @@ class IndexedCodec:
         return codec.decode_python(rest)
 
     def encode_python(self, value: Any) -> bytes:
-        """It also takes an instance of the message's class."""
+        """Encodes a value of Python's own types, or an instance of the message's class."""
         return write_indexes(self.indexes) + self._codec(self.indexes).encode_python(value)
 
     def encode(self, value: Any) -> bytes:

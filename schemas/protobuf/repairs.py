@@ -32,23 +32,26 @@ _MARK: Final = re.compile(r"_dup\d+_")
 
 def repaired(text: str, errors: str) -> str:
     """Returns the text without those of the compiler's `errors` that can be repaired."""
-    colliding, numbers = {"".join(groups) for groups in _COLLISION.findall(errors)}, itertools.count(1)
+    colliding = {"".join(groups) for groups in _COLLISION.findall(errors)}
+    numbers = itertools.count(1)
 
-    def valid_word(found: re.Match[str]) -> str:
-        word = found["word"]
+    def valid_word(match: re.Match[str]) -> str:
+        word = match["word"]
         if word is None or _NUMBER.fullmatch(word):
-            return found[0]
-        if word in colliding and found["is_declared"] is not None:
+            return match[0]
+        if word in colliding and match["is_declared"] is not None:
             return f"{word}_dup{next(numbers)}_"
         return re.sub(r"(?:^|(?<=\.))(?=\d)|-", "_", word)
 
-    def valid_enum(found: re.Match[str]) -> str:
-        values, added = _VALUE.findall(found["body"] or ""), []
+    def valid_enum(match: re.Match[str]) -> str:
+        values = _VALUE.findall(match["body"] or "")
+        added = []
         if values and values[0] != "0" and "first enum value must be zero" in errors:
-            values, added = [*values, "0"], [f"{found['name']}_UNSPECIFIED_ = 0;"]
-        if len(set(values)) < len(values) and "allow_alias" not in found["body"]:
+            values = [*values, "0"]
+            added = [f"{match['name']}_UNSPECIFIED_ = 0;"]
+        if len(set(values)) < len(values) and "allow_alias" not in match["body"]:
             added.append("option allow_alias = true;")
-        return " ".join([found["head"], *added, found["body"]]) if added else found[0]
+        return " ".join([match["head"], *added, match["body"]]) if added else match[0]
 
     text = _ENUM.sub(valid_enum, _WORD.sub(valid_word, source.without_comments(text)))
     return source.without_options(text, {"default"}) if "default values are not allowed" in errors else text
@@ -58,7 +61,7 @@ def restore_names(file: FileDescriptorProto) -> None:
     """Gives colliding fields and enum values their names back, as far as a pool of descriptors allows."""
     messages = [message for _, _, message in messages_of(file)]
     for message in messages:
-        for field in message.field if any(_MARK.search(each.name) for each in message.field) else ():
+        for field in message.field if any(_MARK.search(field.name) for field in message.field) else ():
             field.name = field.json_name = _MARK.sub("", field.name)
     for enums in (file.enum_type, *(message.enum_type for message in messages)):
         taken = set()

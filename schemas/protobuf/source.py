@@ -51,7 +51,8 @@ def _unquoted(literal: str) -> str:
 
 
 def position(text: str, offset: int) -> str:
-    line, column = text.count("\n", 0, offset) + 1, offset - text.rfind("\n", 0, offset)
+    line = text.count("\n", 0, offset) + 1
+    column = offset - text.rfind("\n", 0, offset)
     return f"line {line}, column {column}"
 
 
@@ -66,7 +67,8 @@ def for_compiler(text: str, aliases: Mapping[str, str]) -> str:
         for index, span in enumerate(statement.strings)
     }
     edits |= {token.span(): f'reserved "{_MAP_MARK}";' for token in _TOKEN.finditer(text) if token["map_entry"]}
-    parts, done = [], 0
+    parts = []
+    done = 0
     for (start, end), replacement in sorted(edits.items()):
         parts += [text[done:start], replacement.ljust(end - start)]
         done = end
@@ -135,24 +137,26 @@ def as_written(file: FileDescriptorProto, text: str) -> FileDescriptorProto:
         if attribute == "type_name" and owner.type_name in entries:
             if not spelling.startswith("map<"):
                 continue
-            owner, spelling = entries[owner.type_name].field[1], spelling.partition(",")[2].removesuffix(">")
+            owner = entries[owner.type_name].field[1]
+            spelling = spelling.partition(",")[2].removesuffix(">")
         if getattr(owner, attribute).endswith(f".{spelling}"):
             setattr(owner, attribute, spelling)
     return written
 
 
 def _follow(owner: Any, path: list[int]) -> tuple[Any, str]:
-    """The descriptor and the name of the attribute at a path of source information; no name for other paths."""
+    """Returns the descriptor and the name of the attribute at a path of source information; no name for other paths."""
     while len(path) > 2:
         name = owner.DESCRIPTOR.fields_by_number[path[0]].name
         if name not in ("message_type", "nested_type", "field", "extension", "service", "method"):
             return owner, ""
-        owner, path = getattr(owner, name)[path[1]], path[2:]
+        owner = getattr(owner, name)[path[1]]
+        path = path[2:]
     field = owner.DESCRIPTOR.fields_by_number.get(path[0]) if len(path) == 1 else None
     return owner, field.name if field else ""
 
 
 def file_option_order(file: FileDescriptorProto) -> list[int]:
-    """The numbers of the file's options, in the order of its source."""
+    """Returns the numbers of the file's options, in the order of its source."""
     paths = (location.path for location in file.source_code_info.location)
     return [path[1] for path in paths if len(path) > 1 and path[0] == FileDescriptorProto.OPTIONS_FIELD_NUMBER]

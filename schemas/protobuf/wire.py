@@ -10,11 +10,14 @@ from .descriptors import Indexes
 
 NO_INDEXES_HINT: Final = "(the Protobuf encoder of kafkajs leaves them out)"
 _DEPTH_MAX: Final = 100
-_VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5
+_VARINT = 0
+_FIXED64 = 1
+_DELIMITED = 2
+_FIXED32 = 5
 
 
 def write_indexes(indexes: Indexes) -> bytes:
-    """Their count and each of them, as zigzag varints. A single 0 stands for the first message."""
+    """Encodes the number of indexes and then each index, as zigzag varints. A single 0 stands for the first message."""
     data = bytearray()
     for number in (0,) if indexes == (0,) else (len(indexes), *indexes):
         rest = number << 1

@@ -32,7 +32,7 @@ class Reader:
         return self._decoders[topic, framed.schema_id](framed.data)
 
     async def read_async(self, content: bytes, topic: str, headers: HeaderList) -> Any:
-        """Like `read`, but looks up schemas in a thread."""
+        """Works like `read`, but looks up schemas in a thread."""
         framed = unframe(content, headers, self._part)
         if framed is None:
             return self._read_plain(content)

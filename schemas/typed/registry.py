@@ -61,7 +61,9 @@ class Registry:
         ssl_password: str | None = None,
         request_timeout_ms: float = 10_000,
     ) -> None:
-        """The registry that the file in KLAMM_CLIENT_CONFIG names gets the login of that file, unless you give one.
+        """Creates a client for a registry.
+
+        The registry that the file in KLAMM_CLIENT_CONFIG names gets the login of that file, unless you give one.
 
         :param url: one URL, or those of several instances with commas between them. None: the one in that file, or
             else KLAMM_REGISTRY_URL
@@ -103,7 +105,7 @@ class Registry:
         return f"<Registry: {self._name}>"
 
     def writer(self, model: Model, part: Part, schema: SchemaSource | None) -> Callable[[str], Encode]:
-        """See `SchemaRegistry.writer` in the SDK, which calls this."""
+        """Implements `SchemaRegistry.writer` for the SDK."""
         choice = _schema_choice(model, part, schema)
         if choice is None:
             model.check_writable(with_json_schema=True)
@@ -111,7 +113,7 @@ class Registry:
         return partial(self._encoder, model, part, choice)
 
     def reader(self, model: Model, part: Part, schema: SchemaSource | None) -> Conversion:
-        """See `SchemaRegistry.reader` in the SDK, which calls this."""
+        """Implements `SchemaRegistry.reader` for the SDK."""
         choice = _schema_choice(model, part, schema)
         if isinstance(choice, Schema) and choice.type is not SchemaType.AVRO:
             raise KafkaConfigurationError(f"{part}_schema: a consumer takes only an Avro schema; leave this one out")
