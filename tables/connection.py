@@ -53,7 +53,9 @@ class Connection:
         self.kafka: Mapping[str, Any] | None = given.pop("kafka", None)
         self.arguments = given
         """For the SDK's clients. Empty with `kafka`."""
-        url, self._own, servers = given.pop("registry_url", None), None, None
+        url = given.pop("registry_url", None)
+        self._trusted_url: str | None = None
+        """The registry that was named together with the cluster's login, and may therefore get that login."""
         if self.kafka is not None:
             if given:
                 raise KafkaConfigurationError(f"{min(given)} cannot be used with kafka=; put the setting in there")
@@ -64,15 +66,15 @@ class Connection:
             brokers = parse_bootstrap_servers(given.get("bootstrap_servers"))
             servers = given["bootstrap_servers"] = ",".join(map(str, brokers))
             if any(given.get(name, default) != default for name, default in SECURITY_DEFAULTS.items()):
-                self._own = url if isinstance(url, str) else None
+                self._trusted_url = url if isinstance(url, str) else None
             elif path := os.environ.get(FILE_VARIABLE):
                 given.update(settings_in_file())
-                self._own = registry_url_in(Path(path))
+                self._trusted_url = registry_url_in(Path(path))
         if url is None:
             variable = registry_in_variable(servers)
-            if self._own and variable and not addresses(self._own) & addresses(variable):
+            if self._trusted_url and variable and not addresses(self._trusted_url) & addresses(variable):
                 raise KafkaConfigurationError("the environment names two schema registries; choose with registry_url")
-            url = self._own or variable
+            url = self._trusted_url or variable
         self._registry: str | RegistrySettings | None = url
 
     def source(self, group_id: str | None = None, **tuning: Any) -> Source:
@@ -84,7 +86,7 @@ class Connection:
         return cast(Source, KafkaSource(self.kafka, group_id))
 
     def registry(self) -> RegistryClient | None:
-        """Returns None if no registry is known.
+        """Returns a client for the schema registry, or None if no registry is known.
 
         :raises ValueError: its URL is not valid
         """
@@ -92,4 +94,4 @@ class Connection:
             return None
         if isinstance(self._registry, RegistrySettings):
             return RegistryClient(self._registry)
-        return RegistryClient(with_login(self._registry, self._own, self.arguments, _LOGIN_ADVICE))
+        return RegistryClient(with_login(self._registry, self._trusted_url, self.arguments, _LOGIN_ADVICE))

@@ -32,7 +32,7 @@ _TOO_NEW: Final = "has fields or types that the columns lack; scan again, if nee
 
 
 def seem_to_name_schemas(values: pa.Array | pa.ChunkedArray) -> bool:
-    """True if there are values, and all of them begin like a schema id."""
+    """Returns True if there are values, and all of them begin like a schema id."""
     return bool(pc.all(pc.starts_with(values, b"\0\0")).as_py())
 
 
@@ -62,7 +62,9 @@ class Decoder:
             pc.assume_timezone(pa.array([0], pa.timestamp("s")), timezone)  # refuses an unknown name
         if not (registry or schema) and sample and seem_to_name_schemas(sample["_value"]):
             logging.getLogger(__name__).warning(NO_REGISTRY, topic)
-        self._topic, self._prefix, self._on_error = topic, prefix, on_error
+        self._topic = topic
+        self._prefix = prefix
+        self._on_error = on_error
         self._key = _Contents(topic, "key", registry, None, timezone)
         self._value = _Contents(topic, "value", registry, None if schema is None else _given(schema), timezone)
         self._learn(pa.RecordBatch.from_pylist([], RAW) if sample is None else sample)
@@ -70,8 +72,8 @@ class Decoder:
     def _learn(self, raw: pa.RecordBatch) -> None:
         self._key.learn(raw)
         self._value.learn(raw)
-        keys = {each.name: each.type for each in self._key.type}  # several, if the versions cannot be united
-        own = {self._prefix + name: of for name, of in (OWN | keys).items()}
+        key_types = {field.name: field.type for field in self._key.type}  # several, if the versions cannot be united
+        own = {self._prefix + name: arrow_type for name, arrow_type in (OWN | key_types).items()}
         if taken := own.keys() & self._value.type.names:
             raise InvalidSchemaError(
                 f"{self._topic} has a field named {min(taken)}; choose another prefix, such as 'kafka_'"
@@ -89,31 +91,43 @@ class Decoder:
     def decode(self, raw: pa.RecordBatch) -> pa.RecordBatch:
         """Returns one row for each record.
 
-        :raises InvalidRecordError: one is bad, and `on_error` is "raise"
+        :raises InvalidRecordError: a record is bad, and `on_error` is "raise"
         """
-        count, content = raw.num_rows, raw["_value"]
         keys, key_errors = self._key.decode(raw, self._on_error)
-        values, errors = self._value.decode(raw, self._on_error)
-        errors |= key_errors
+        values, value_errors = self._value.decode(raw, self._on_error)
+        errors = value_errors | key_errors
         if errors and self._on_error == "raise":
-            place = f"partition {raw['_partition'][min(errors)]}, offset {raw['_offset'][min(errors)]}"
-            error = InvalidRecordError(f"{self._topic}, {place}: {errors[min(errors)]}")
-            error.add_note('With on_error="keep", such records become rows with the columns _error and _value.')
-            raise error
-        messages = pa.nulls(count, pa.string())
+            raise self._first_error(raw, errors)
+
+        for row, problem in key_errors.items():  # no column has the bytes of a bad key
+            errors[row] = f"{problem}; it is 0x{raw['_key'][row].as_py().hex()}"
         if errors:
-            # No column has the bytes of a bad key.
-            errors |= {row: f"{why}; it is 0x{raw['_key'][row].as_py().hex()}" for row, why in key_errors.items()}
-            messages = pa.array([errors.get(row) for row in range(count)], pa.string())
-        fields, undecoded = [], content
-        if values is not None:
-            fields = (pc.if_else(messages.is_null(), values, None) if key_errors else values).flatten()
-            undecoded = pc.if_else(messages.is_valid(), content, None) if errors else pa.nulls(count, pa.binary())
+            messages = pa.array([errors.get(row) for row in range(len(raw))], pa.string())
+        else:
+            messages = pa.nulls(len(raw), pa.string())
+
+        fields = []
+        undecoded = raw["_value"]
+        if values is not None:  # a good row has only its fields, and a bad row has only its bytes
+            if key_errors:
+                values = pc.if_else(messages.is_null(), values, None)
+            fields = values.flatten()
+            undecoded = pc.if_else(messages.is_valid(), undecoded, None) if errors else pa.nulls(len(raw), pa.binary())
+
         own = {name: raw[f"_{name}"] for name in ("partition", "offset", "timestamp", "key", "headers")}
-        own |= {"deleted": content.is_null(), "error": messages, "value": undecoded}
+        own["deleted"] = raw["_value"].is_null()
+        own["error"] = messages
+        own["value"] = undecoded
         if keys is not None:
             own.update(zip(keys.type.names, keys.flatten(), strict=True))
         return pa.RecordBatch.from_arrays([*fields, *own.values()], schema=self.schema)
+
+    def _first_error(self, raw: pa.RecordBatch, errors: dict[int, str]) -> InvalidRecordError:
+        row = min(errors)
+        place = f"partition {raw['_partition'][row]}, offset {raw['_offset'][row]}"
+        error = InvalidRecordError(f"{self._topic}, {place}: {errors[row]}")
+        error.add_note('With on_error="keep", such records become rows with the columns _error and _value.')
+        return error
 
 
 class _Writer(NamedTuple):
@@ -128,21 +142,24 @@ class _Writer(NamedTuple):
         module: Any = format_of(SchemaType.JSON)
         if isinstance(self.schema, Schema):
             return cast(Columns, module.columns(self.schema, timezone=timezone))
-        return cast(Columns, module.columns_of_type(pa.struct(pa.ipc.read_schema(pa.py_buffer(self.schema))), timezone))
+        arrow_schema = pa.ipc.read_schema(pa.py_buffer(self.schema))
+        return cast(Columns, module.columns_of_type(pa.struct(arrow_schema), timezone))
 
 
 def _given(schema: Any) -> _Writer:
+    """Returns the writer for the argument `schema` of a scan."""
     if hasattr(schema, "__arrow_c_schema__"):  # also a schema of polars
         return _Writer(pa.schema(schema).serialize().to_pybytes())
     if hasattr(schema, "DESCRIPTOR"):
-        found, indexes = cast(Any, format_of(SchemaType.PROTOBUF)).schema_of_message(schema)
-        return _Writer(found, tuple(indexes))
+        file_schema, indexes = cast(Any, format_of(SchemaType.PROTOBUF)).schema_of_message(schema)
+        return _Writer(file_schema, tuple(indexes))
     with suppress(TypeError):
         return _Writer(Schema(SchemaType.AVRO, schema if isinstance(schema, str) else json.dumps(schema)))
     raise InvalidSchemaError("schema must be an Arrow schema, an Avro schema, or the class of a Protobuf message")
 
 
 def _messages(schema: Schema | bytes) -> dict[tuple[int, ...], str]:
+    """Returns the names of a Protobuf schema's messages by their indexes. Other schemas have none."""
     if isinstance(schema, Schema) and schema.type is SchemaType.PROTOBUF:
         from ..schemas.protobuf.files import load
         from ..schemas.protobuf.records import message_names
@@ -160,7 +177,9 @@ class _Contents:
     ) -> None:
         self._timezone = timezone
         self._part: Part = part
-        self._subject, self._registry, self._given = subject_of(topic, part), registry, given
+        self._subject = subject_of(topic, part)
+        self._registry = registry
+        self._given = given
         self._plain = given  # for records without an id
         self._examples: list[bytes] = []  # the records from which it was inferred
         self._versions: dict[int, Schema] = {}
@@ -176,50 +195,75 @@ class _Contents:
         return vars(self) | {"_columns": {}}
 
     def knows(self, raw: pa.RecordBatch) -> bool:
-        """False if `learn` may find something new in these records."""
+        """Returns False if `learn` may find something new in these records."""
         return self._writers_in(raw).keys() <= self._seen.keys() and not self._to_infer(raw)
 
     def learn(self, raw: pa.RecordBatch) -> None:
         """Adds the subject's versions, the other schemas that the records name, and the fields of plain JSON."""
-        if self._registry is not None:
-            path = path_of("subjects", self._subject, "versions")
-            with expected_shape():
-                for number in set(self._registry.find(path, deleted=True) or ()) - self._versions.keys():
-                    if schema := self._schema(self._registry.get(f"{path}/{number:d}", deleted=True)["id"]):
-                        self._versions[number] = schema
+        self._fetch_versions()
         self._seen |= self._writers_in(raw)
-        used = {_messages(each.schema).get(each.indexes) for each in self._seen}
+        self._add_versions()
+        if self._versions or self._part == "value":
+            for writer, schema_id in self._seen.items():
+                with suppress(InvalidSchemaError):
+                    self._add(self._union, writer, f"id{schema_id}")
+        if values := self._to_infer(raw):
+            self._infer(values)
+        self.type = self._union.field().type
+
+    def _fetch_versions(self) -> None:
+        """Fetches the versions of the subject that are not known yet, including deleted ones."""
+        if self._registry is None:
+            return
+        path = path_of("subjects", self._subject, "versions")
+        with expected_shape():
+            numbers = set(self._registry.find(path, deleted=True) or ())
+            for number in numbers - self._versions.keys():
+                version = self._registry.get(f"{path}/{number:d}", deleted=True)
+                if schema := self._schema(version["id"]):
+                    self._versions[number] = schema
+
+    def _add_versions(self) -> None:
+        """Adds the columns of all versions. For Protobuf, it takes the messages that records use, or else the first."""
+        used_names = {_messages(writer.schema).get(writer.indexes) for writer in self._seen}
         for number, schema in sorted(self._versions.items()):
-            for indexes in [indexes for indexes, name in _messages(schema).items() if name in used] or [(0,)]:
+            used_indexes = [indexes for indexes, name in _messages(schema).items() if name in used_names]
+            for indexes in used_indexes or [(0,)]:
                 with suppress(InvalidSchemaError):  # only its records fail
                     self._add(self._union, _Writer(schema, indexes), f"v{number}", renames=True)
-        for writer, schema_id in self._seen.items() if self._versions or self._part == "value" else ():
-            with suppress(InvalidSchemaError):
-                self._add(self._union, writer, f"id{schema_id}")
-        if values := self._to_infer(raw):
-            examples = self._examples + values
-            self._examples = examples[-_EXAMPLES_MAX:]
-            if found := cast(Any, format_of(SchemaType.JSON)).infer(pa.array(examples, pa.binary())):
-                self._plain = _given(pa.schema(found))
-                self._add(self._union, self._plain, f"v{len(self._union.sources) + 1}")
-        self.type = self._union.field().type
+
+    def _infer(self, values: list[bytes]) -> None:
+        """Adds the columns of plain JSON, as these values and the earlier examples show them."""
+        examples = self._examples + values
+        self._examples = examples[-_EXAMPLES_MAX:]
+        json_format: Any = format_of(SchemaType.JSON)
+        if struct_type := json_format.infer(pa.array(examples, pa.binary())):
+            self._plain = _given(pa.schema(struct_type))
+            self._add(self._union, self._plain, f"v{len(self._union.sources) + 1}")
 
     def _to_infer(self, raw: pa.RecordBatch) -> list[bytes]:
         """Returns the values without an id if they are the first, or if one does not fit the JSON seen so far."""
-        if self._part == "key" or self._given or (not self._plain and (self._union.sources or self._examples)):
+        is_other_format = not self._plain and (self._union.sources or self._examples)
+        if self._part == "key" or self._given or is_other_format:
             return []
-        data = pa.chunked_array([group.data for id_, _, group in by_schema(raw, "value") if not id_], pa.binary())
-        with suppress(InvalidRecordError):
-            if self._plain and all(len(self._columns_of(self._plain).decode(each)) for each in data.chunks):
+        chunks = [group.whole.data for group in by_schema(raw, "value") if not group.schema_id]
+        data = pa.chunked_array(chunks, pa.binary())
+        if self._plain:
+            with suppress(InvalidRecordError):
+                for chunk in chunks:
+                    self._columns_of(self._plain).decode(chunk)
                 return []
         return cast(list[bytes], data.to_pylist())
 
     def _add(self, union: Column, writer: _Writer, suffix: str, *, renames: bool = False) -> None:
-        if writer not in union.sources:
-            of = self._columns_of(writer).type
-            of = of if self._part == "value" and pa.types.is_struct(of) else pa.struct({self._part: of})
-            message = _messages(writer.schema).get(writer.indexes, "")
-            union.add(pa.field("", of), Version(writer, suffix, message, renames))
+        """Adds a writer's fields to the union. A key, or a value without fields, is a single column."""
+        if writer in union.sources:
+            return
+        arrow_type = self._columns_of(writer).type
+        if self._part == "key" or not pa.types.is_struct(arrow_type):
+            arrow_type = pa.struct({self._part: arrow_type})
+        message = _messages(writer.schema).get(writer.indexes, "")
+        union.add(pa.field("", arrow_type), Version(writer, suffix, message, renames))
 
     def _columns_of(self, writer: _Writer) -> Columns:
         if writer not in self._columns:
@@ -236,14 +280,18 @@ class _Contents:
         return self._schemas.get(schema_id)
 
     def _writers_in(self, raw: pa.RecordBatch) -> dict[_Writer, SchemaId]:
+        """Returns the writers that the records name, each with its id."""
         if not (self._versions or self._seen):  # then a few bytes that look like an id are probably just bytes
-            named = sum(len(group.rows) for schema_id, group, _ in by_schema(raw, self._part) if schema_id)
-            if self._given or 2 * named <= len(raw) - raw[f"_{self._part}"].null_count:
+            named_count = sum(len(group.whole.rows) for group in by_schema(raw, self._part) if group.schema_id)
+            total_count = len(raw) - raw[f"_{self._part}"].null_count
+            if self._given or 2 * named_count <= total_count:
                 return {}
-        return {writer: id_ for id_, writer, _ in self._groups(raw) if id_ and isinstance(writer, _Writer)}
+        return {
+            writer: schema_id for schema_id, writer, _ in self._groups(raw) if schema_id and isinstance(writer, _Writer)
+        }
 
     def _groups(self, raw: pa.RecordBatch) -> Iterator[tuple[SchemaId | None, _Writer | str, Group]]:
-        """Yields the rows of each writer, or with the reason why they have none."""
+        """Yields each schema id with its writer and its rows. If there is no writer, a string says why."""
         for schema_id, group, whole in by_schema(raw, self._part):
             schema = self._schema(schema_id) if schema_id and (self._versions or not self._given) else None
             if schema is None:
@@ -252,39 +300,55 @@ class _Contents:
             elif schema.type is not SchemaType.PROTOBUF:
                 yield schema_id, _Writer(schema), group
             else:
-                for indexes, same in by_message(group):
-                    yield schema_id, _Writer(schema, indexes) if indexes in _messages(schema) else _NO_MESSAGE, same
+                for indexes, message_group in by_message(group):
+                    writer = _Writer(schema, indexes) if indexes in _messages(schema) else _NO_MESSAGE
+                    yield schema_id, writer, message_group
 
     def decode(self, raw: pa.RecordBatch, on_error: OnError) -> tuple[pa.Array | None, dict[int, str]]:
-        """Returns a struct for each row, and why rows are bad. To raise an error, the first of each group suffices."""
+        """Returns an array with a struct for each row, and the problems of bad rows by their numbers.
+
+        If `on_error` is "raise", only the first problem of each group is looked for.
+        """
         if not self.type.num_fields:
             return None, {}
         errors: dict[int, str] = {}
-        pieces = []
+        row_arrays = []
+        value_arrays = []
         for schema_id, writer, group in self._groups(raw):
-            for rows, found in self._pieces(writer, group):
-                if not isinstance(found, str):
-                    pieces.append((rows, found))
-                    continue
-                schema = f" (schema {schema_id})" if schema_id else ""
-                errors |= dict.fromkeys(rows.to_pylist(), f"the {self._part}{schema} {found}")
-                if on_error == "raise":
-                    break
-        if len(pieces) == 1 and len(pieces[0][1]) == len(raw):
-            return pieces[0][1], errors
-        if not pieces:
+            for rows, outcome in self._pieces(writer, group):
+                if isinstance(outcome, str):
+                    schema = f" (schema {schema_id})" if schema_id else ""
+                    errors |= dict.fromkeys(rows.to_pylist(), f"the {self._part}{schema} {outcome}")
+                    if on_error == "raise":
+                        break
+                else:
+                    row_arrays.append(rows)
+                    value_arrays.append(outcome)
+
+        if not value_arrays:
             return pa.nulls(len(raw), self.type), errors
-        rows, values = map(pa.concat_arrays, zip(*pieces, strict=True))
-        return values.take(pc.inverse_permutation(rows, max_index=len(raw) - 1)), errors
+        if len(value_arrays) == 1 and len(value_arrays[0]) == len(raw):
+            return value_arrays[0], errors
+        # For each row, the index of its value, or null if it has none.
+        value_indexes = pc.inverse_permutation(pa.concat_arrays(row_arrays), max_index=len(raw) - 1)
+        return pa.concat_arrays(value_arrays).take(value_indexes), errors
+
+    def _admit(self, writer: _Writer) -> _Writer | str:
+        """Adds a new writer and returns it, if the columns can hold its records. Otherwise it returns the problem."""
+        trial = copy.deepcopy(self._union)
+        try:
+            self._add(trial, writer, "")
+        except InvalidSchemaError as error:
+            return f"has a schema that cannot be used: {error}"
+        if trial.field().type != self.type:
+            return _TOO_NEW
+        self._union = trial
+        return writer
 
     def _pieces(self, writer: _Writer | str, group: Group) -> Iterator[tuple[pa.Array, pa.Array | str]]:
-        """Yields rows with their values, or with their problem. It finds bad records by halving."""
+        """Yields row numbers with their values, or with their problem. It finds bad records by halving."""
         if isinstance(writer, _Writer) and writer not in self._union.sources:
-            try:
-                self._add(trial := copy.deepcopy(self._union), writer, "")
-                self._union, writer = (trial, writer) if trial.field().type == self.type else (self._union, _TOO_NEW)
-            except InvalidSchemaError as error:
-                writer = f"has a schema that cannot be used: {error}"
+            writer = self._admit(writer)
         if isinstance(writer, str):
             yield group.rows, writer
             return

@@ -36,9 +36,13 @@ class KafkaProducer(AbstractContextManager["KafkaProducer"]):
     """Raises Klamm's errors."""
 
     def __init__(self, kafka: Mapping[str, Any], transactional_id: str | None, transaction_timeout_ms: int) -> None:
-        own = {"transactional.id": transactional_id, "transaction.timeout.ms": transaction_timeout_ms}
+        settings = dict(_DEFAULTS)
+        if transactional_id:
+            settings["transactional.id"] = transactional_id
+            settings["transaction.timeout.ms"] = transaction_timeout_ms
+        settings.update(kafka)
         with klamm_errors():
-            self._producer: Any = ck.Producer({**_DEFAULTS, **(own if transactional_id else {}), **kafka})
+            self._producer: Any = ck.Producer(settings)
 
     def __exit__(self, *_: object) -> None:
         self._producer.purge()

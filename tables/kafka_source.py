@@ -20,6 +20,7 @@ from ..client.structs import EARLIEST, LATEST
 from ..proto.errors import error_for
 from .raw import from_lists
 
+_BATCH_RECORDS_MAX: Final = 20_000
 _DEFAULTS: Final = {"group.id": "klamm-tables", "log_level": 0, "fetch.queue.backoff.ms": 10, "check.crcs": True}
 _FIXED: Final = {
     "isolation.level": "read_committed",
@@ -45,9 +46,10 @@ _LOCAL_ERRORS: Final[Mapping[int, type[errors.KafkaError]]] = {
 def klamm_error(error: Any, where: str = "") -> errors.KafkaError:
     """Translates an error of confluent-kafka. Its own codes are negative, and the others are Kafka's."""
     text = where + error.str()
-    return (
-        error_for(error.code(), text) if error.code() > 0 else _LOCAL_ERRORS.get(error.code(), errors.KafkaError)(text)
-    )
+    if error.code() > 0:
+        return error_for(error.code(), text)
+    error_class = _LOCAL_ERRORS.get(error.code(), errors.KafkaError)
+    return error_class(text)
 
 
 @contextmanager
@@ -66,7 +68,9 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         self.api_timeout_ms = int(kafka.get("socket.timeout.ms", 60_000))
         self._timeout_s = self.api_timeout_ms / 1000
         self._group_id = group_id
-        self._settings = {**_DEFAULTS, **kafka, **_FIXED, **({"group.id": group_id} if group_id else {})}
+        self._settings = {**_DEFAULTS, **kafka, **_FIXED}
+        if group_id:
+            self._settings["group.id"] = group_id
         self._positions: dict[TopicPartition, int] = {}
         self._paused: set[TopicPartition] = set()
         self._must_assign = False
@@ -88,11 +92,11 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     @klamm_errors()
     def subscribe(self, topics: Iterable[str], listener: ConsumerRebalanceListener) -> None:
         def on_assign(_: object, partitions: list[Any]) -> None:
-            self.assign(TopicPartition(each.topic, each.partition) for each in partitions)
+            self.assign(TopicPartition(partition.topic, partition.partition) for partition in partitions)
             listener.on_partitions_assigned(self.assignment())
 
-        def give_up(tell: Any) -> None:
-            tell(self.assignment())
+        def give_up(notify: Any) -> None:
+            notify(self.assignment())
             self.assign(())
 
         self._consumer.subscribe(
@@ -123,7 +127,8 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
             self._consumer.pause([ck.TopicPartition(*name) for name in partitions])
 
     def resume(self, *partitions: TopicPartition) -> None:
-        self._must_assign |= not self._paused.isdisjoint(partitions)
+        if self._paused.intersection(partitions):
+            self._must_assign = True
         self._paused.difference_update(partitions)
 
     def paused(self) -> set[TopicPartition]:
@@ -131,49 +136,68 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
 
     @klamm_errors()
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
-        given = [ck.TopicPartition(*name, at) for name, at in offsets.items()]
-        _checked(self._consumer.commit(offsets=given, asynchronous=False) if given else [])
+        if offsets:
+            _checked(self._consumer.commit(offsets=_with_offsets(offsets), asynchronous=False))
 
     def poll_batch(self, timeout_ms: float) -> pa.RecordBatch | None:
-        rows = self._messages(timeout_ms, 20_000)
-        places = [row.partition() for row in rows], [row.offset() for row in rows], [row.timestamp()[1] for row in rows]
-        contents = [row.key() for row in rows], [row.headers() or () for row in rows], [row.value() for row in rows]
-        return from_lists(*places, *contents) if rows else None
+        messages = self._messages(timeout_ms, _BATCH_RECORDS_MAX)
+        if not messages:
+            return None
+        return from_lists(
+            [message.partition() for message in messages],
+            [message.offset() for message in messages],
+            [message.timestamp()[1] for message in messages],
+            [message.key() for message in messages],
+            [message.headers() or () for message in messages],
+            [message.value() for message in messages],
+        )
 
     def poll(self, timeout_ms: float, max_records: int) -> dict[TopicPartition, list[ConsumerRecord]]:
-        """Only for `offsets_of_range`, which counts records: they have nothing but their place."""
+        """Returns records with nothing but their place, for `offsets_of_range`, which only counts them."""
         polled: dict[TopicPartition, list[ConsumerRecord]] = {}
-        for row in self._messages(timeout_ms, max_records):
-            name = TopicPartition(row.topic(), row.partition())
-            record = ConsumerRecord(*name, None, row.offset(), -1, -1, None, None, [], None, -1, -1, -1)
-            polled.setdefault(name, []).append(record)
+        for message in self._messages(timeout_ms, max_records):
+            partition = TopicPartition(message.topic(), message.partition())
+            record = ConsumerRecord(*partition, None, message.offset(), -1, -1, None, None, [], None, -1, -1, -1)
+            polled.setdefault(partition, []).append(record)
         return polled
 
     @klamm_errors()
     def _messages(self, timeout_ms: float, count_max: int) -> list[Any]:
+        """Returns the next messages that are records, and moves the positions past them."""
         if self._must_assign:
-            wanted = [ck.TopicPartition(*name, at) for name, at in self._positions.items() if name not in self._paused]
-            self._consumer.assign(wanted)
-            self._consumer.resume(wanted)
-            self._must_assign = False
+            self._send_assignment()
         polled = self._consumer.consume(count_max, timeout_ms / 1000)
         if self._must_assign:  # there was a rebalance, so these messages may be from before it
             return []
+
         self._must_assign = True  # after an error, they are all fetched again
-        rows, reached = [], {}
-        for row in polled:
-            if (error := row.error()) is None:
-                rows.append(row)
-                reached[row.topic(), row.partition()] = row.offset() + 1
+        records = []
+        reached = {}
+        for message in polled:
+            error = message.error()
+            if error is None:
+                records.append(message)
+                reached[message.topic(), message.partition()] = message.offset() + 1
             elif error.code() == ck.KafkaError._PARTITION_EOF:
-                reached[row.topic(), row.partition()] = row.offset()
-            elif error.code() != ck.KafkaError._MAX_POLL_EXCEEDED and (
-                self._group_id or error.code() != ck.KafkaError.GROUP_AUTHORIZATION_FAILED  # it joins no group
-            ):
-                raise klamm_error(error, f"{row.topic()}-{row.partition()}: " if row.topic() else "")
-        self._positions |= {TopicPartition(*name): offset for name, offset in reached.items()}
+                reached[message.topic(), message.partition()] = message.offset()
+            elif not self._is_harmless(error):
+                raise klamm_error(error, f"{message.topic()}-{message.partition()}: " if message.topic() else "")
+        self._positions |= {TopicPartition(*partition): offset for partition, offset in reached.items()}
         self._must_assign = False
-        return rows
+        return records
+
+    def _send_assignment(self) -> None:
+        """Gives librdkafka the partitions that are not paused, with their positions."""
+        active = {partition: offset for partition, offset in self._positions.items() if partition not in self._paused}
+        partitions = _with_offsets(active)
+        self._consumer.assign(partitions)
+        self._consumer.resume(partitions)
+        self._must_assign = False
+
+    def _is_harmless(self, error: Any) -> bool:
+        if error.code() == ck.KafkaError.GROUP_AUTHORIZATION_FAILED:
+            return not self._group_id  # then it joins no group
+        return bool(error.code() == ck.KafkaError._MAX_POLL_EXCEEDED)
 
     def beginning_offsets(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
         return self._offsets(dict.fromkeys(partitions, EARLIEST))
@@ -182,19 +206,23 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         return self._offsets(dict.fromkeys(partitions, LATEST))
 
     def offsets_for_times(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        return {name: None if at < 0 else OffsetAndTimestamp(at, -1, None) for name, at in self._offsets(times).items()}
+        return {
+            partition: None if offset < 0 else OffsetAndTimestamp(offset, -1, None)
+            for partition, offset in self._offsets(times).items()
+        }
 
     @klamm_errors()
     def _offsets(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
-        asked = [ck.TopicPartition(*name, at) for name, at in times.items()]
-        return _checked(self._consumer.offsets_for_times(asked, self._timeout_s) if asked else [])
+        if not times:
+            return {}
+        return _checked(self._consumer.offsets_for_times(_with_offsets(times), self._timeout_s))
 
     @klamm_errors()
     def partitions_for_topic(self, topic: str) -> set[int] | None:
-        found = self._consumer.list_topics(topic, self._timeout_s).topics[topic]
-        if found.error is not None and found.error.code() != ck.KafkaError.UNKNOWN_TOPIC_OR_PART:
-            raise klamm_error(found.error, f"topic {topic!r}: ")
-        return set(found.partitions) or None
+        metadata = self._consumer.list_topics(topic, self._timeout_s).topics[topic]
+        if metadata.error is not None and metadata.error.code() != ck.KafkaError.UNKNOWN_TOPIC_OR_PART:
+            raise klamm_error(metadata.error, f"topic {topic!r}: ")
+        return set(metadata.partitions) or None
 
     @klamm_errors()
     def topics(self) -> set[str]:
@@ -203,10 +231,12 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
     @klamm_errors()
     def topic_id(self, topic: str) -> str:
         admin = AdminClient(self._settings)
-        found = admin.describe_topics(ck.TopicCollection([topic]))[topic].result().topic_id
-        return str(
-            UUID(int=(found.get_most_significant_bits() % 2**64) << 64 | found.get_least_significant_bits() % 2**64)
-        )
+        futures = admin.describe_topics(ck.TopicCollection([topic]))
+        topic_id = futures[topic].result().topic_id
+        # As in Java, both halves are signed.
+        high = topic_id.get_most_significant_bits() % 2**64
+        low = topic_id.get_least_significant_bits() % 2**64
+        return str(UUID(int=high << 64 | low))
 
     @klamm_errors()
     def is_compacted(self, topic: str) -> bool:
@@ -215,8 +245,14 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
         return "compact" in future.result()["cleanup.policy"].value
 
 
+def _with_offsets(offsets: Mapping[TopicPartition, int]) -> list[Any]:
+    """Returns partitions of confluent-kafka, each of which carries its offset or its time."""
+    return [ck.TopicPartition(*partition, offset) for partition, offset in offsets.items()]
+
+
 def _checked(partitions: list[Any]) -> dict[TopicPartition, int]:
-    for each in partitions:
-        if each.error is not None:
-            raise klamm_error(each.error, f"{each.topic}-{each.partition}: ")
-    return {TopicPartition(each.topic, each.partition): each.offset for each in partitions}
+    """Returns the offsets in a result of confluent-kafka, or raises the first error in it."""
+    for partition in partitions:
+        if partition.error is not None:
+            raise klamm_error(partition.error, f"{partition.topic}-{partition.partition}: ")
+    return {TopicPartition(partition.topic, partition.partition): partition.offset for partition in partitions}

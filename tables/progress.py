@@ -13,7 +13,7 @@ def progress_bar(text: str, total: int, is_wanted: bool) -> Iterator[Callable[[i
     """Yields a function that advances the bar. Anywhere else, as in a log file, nothing is shown."""
     ipython: Any = sys.modules.get("IPython")
     in_notebook = ipython is not None and hasattr(ipython.get_ipython(), "kernel")
-    if not (is_wanted and (in_notebook or (sys.stderr is not None and sys.stderr.isatty()))):
+    if not is_wanted or not (in_notebook or _in_terminal()):
         yield lambda _: None
         return
     from rich.console import Console
@@ -35,3 +35,7 @@ def progress_bar(text: str, total: int, is_wanted: bool) -> Iterator[Callable[[i
         yield advance
     finally:
         shown.update({"text/plain": ""}, raw=True)
+
+
+def _in_terminal() -> bool:
+    return sys.stderr is not None and sys.stderr.isatty()

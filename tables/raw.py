@@ -20,17 +20,17 @@ OWN: Final = {
     "value": pa.binary(),
 }
 """The columns that follow the fields of the value, without their prefix. A decoded key has its own type."""
-RAW: Final = pa.schema({f"_{name}": of for name, of in OWN.items() if name not in ("deleted", "error")})
+RAW: Final = pa.schema({f"_{name}": arrow_type for name, arrow_type in OWN.items() if name not in ("deleted", "error")})
 """Undecoded records. A record without a timestamp has null, and one without headers has an empty list."""
 
 
 def from_lists(*columns: Sequence[Any]) -> pa.RecordBatch:
-    """Like `from_columns`, for lists of Python values."""
+    """Builds a batch like `from_columns`, but from lists of Python values."""
     kinds = (pa.int32(), pa.int64(), pa.int64(), pa.binary(), HEADERS, pa.binary())
     return from_columns(*map(pa.array, columns, kinds))
 
 
 def from_columns(partitions: pa.Array, offsets: pa.Array, times: pa.Array, *contents: pa.Array) -> pa.RecordBatch:
-    """Takes the columns in the order of `RAW`. `times` are Kafka's numbers, in which -1 means none."""
+    """Builds a batch from columns in the order of `RAW`. `times` are Kafka's numbers, in which -1 means none."""
     times = pc.if_else(pc.equal(times, -1), None, times).cast(OWN["timestamp"])
     return pa.record_batch([partitions, offsets, times, *contents], schema=RAW)

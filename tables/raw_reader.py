@@ -32,8 +32,10 @@ class _Binary:
         self.count += 1
 
     def array(self, kind: Any) -> Any:
-        is_valid = pc.cast(_numbers(pa.uint8(), self._is_valid), pa.bool_()).buffers()[1]
-        buffers = [is_valid, pa.py_buffer(self._offsets.getvalue()), pa.py_buffer(self._data.getvalue())]
+        """Returns the column as an array of the type `kind`, which is binary or string."""
+        is_valid = pc.cast(_numbers(pa.uint8(), self._is_valid), pa.bool_())
+        _, validity_bits = is_valid.buffers()
+        buffers = [validity_bits, pa.py_buffer(self._offsets.getvalue()), pa.py_buffer(self._data.getvalue())]
         return pa.Array.from_buffers(kind, self.count, buffers)
 
 
@@ -52,10 +54,11 @@ class RawReader(CursorReader):
         self._header_values: Final = _Binary()
         write_i32_le(self._header_ends, 0)
 
-    def read(self, batch: OpenBatch, first: int, found: list[Any], records_max: int) -> bool:
-        """Reads the whole batch. In place of its records, `found` gets one object with the offset of the last one."""
+    def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:
+        """Reads the whole batch. In place of its records, `taken` gets one object with the offset of the last one."""
         cursor: RecordCursor = batch.records
-        partition, last = batch.topic_partition[1], -1
+        partition = batch.topic_partition[1]
+        last = -1
         try:
             while cursor.advance():
                 if cursor.offset < first:
@@ -72,7 +75,7 @@ class RawReader(CursorReader):
                 last = cursor.offset
         finally:
             if last >= 0:
-                found.append(_LastRow(last))
+                taken.append(_LastRow(last))
         return True
 
     def record_batch(self) -> Any:

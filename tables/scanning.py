@@ -70,9 +70,12 @@ def scan(
         names = partitions_of(source, [topic], partitions or ())
         topic_id = source.topic_id(topic)
         starts, ends = offsets_of_range(source, names, wanted._replace(end=wanted.end or END))
-    chosen = [name for name in names if partitions is None or name.partition in partitions]
-    ranges = {name: (starts[name], max(starts[name], (ends or starts)[name])) for name in chosen}
-    registry, sample = (None, None) if raw else (link.registry(), _sample(link, ranges, sample_size))
+    ends = ends or starts
+    chosen = [partition for partition in names if partitions is None or partition.partition in partitions]
+    ranges = {partition: (starts[partition], max(starts[partition], ends[partition])) for partition in chosen}
+
+    registry = None if raw else link.registry()
+    sample = None if raw else _sample(link, ranges, sample_size)
     decoder = Decoder(
         topic, registry, schema=schema, prefix=prefix, on_error=on_error, timezone=timezone, sample=sample
     )
@@ -81,23 +84,31 @@ def scan(
 
 def _sample(link: Connection, ranges: Ranges, size: int) -> pa.RecordBatch | None:
     """Reads both ends of each range. Not every offset has a value, so it reads more until it finds one."""
-    length = max(1, size // (2 * sum(start < end for start, end in ranges.values()) or 1))
+    end_count = 2 * sum(start < end for start, end in ranges.values())
+    length = max(1, size // max(1, end_count))
     with link.source(max_partition_fetch_bytes=1 << 16, max_poll_records=1000) as source:
         while True:
-            heads = {name: (start, min(start + length, end)) for name, (start, end) in ranges.items()}
-            tails = {name: (max(heads[name][1], end - length), end) for name, (_, end) in ranges.items()}
-            table = pa.Table.from_batches([*_some(source, heads), *_some(source, tails)], RAW)
-            if table["_value"].null_count < len(table) or all(heads[name][1] == tails[name][0] for name in ranges):
+            heads: Ranges = {}
+            tails: Ranges = {}
+            for partition, (start, end) in ranges.items():
+                head_end = min(start + length, end)
+                heads[partition] = (start, head_end)
+                tails[partition] = (max(head_end, end - length), end)
+            table = pa.Table.from_batches([*_read_limited(source, heads), *_read_limited(source, tails)], RAW)
+            has_value = table["_value"].null_count < len(table)
+            has_read_all = _length(heads) + _length(tails) == _length(ranges)
+            if has_value or has_read_all:
                 return pa.concat_batches(table.to_batches()) if len(table) else None
             length *= 8
 
 
-def _some(source: Source, ranges: Ranges) -> Iterator[pa.RecordBatch]:
-    """Stops early, because a thousand large records need not fit into memory."""
+def _read_limited(source: Source, ranges: Ranges) -> Iterator[pa.RecordBatch]:
+    """Reads ranges up to a limit in bytes, because a thousand large records need not fit into memory."""
     size_bytes = 0
     for raw in read_ranges(source, ranges):
         yield raw
-        if (size_bytes := size_bytes + raw.nbytes) > _SAMPLE_BYTES_MAX:
+        size_bytes += raw.nbytes
+        if size_bytes > _SAMPLE_BYTES_MAX:
             return
 
 
@@ -144,7 +155,8 @@ class Scan:
         if n < 1:
             raise ValueError("n must be at least 1")
         parts: list[Ranges] = [{} for _ in range(n)]
-        total, before = _length(self.ranges), 0
+        total = _length(self.ranges)
+        before = 0  # the number of offsets in the earlier partitions
         for name, (start, end) in self.ranges.items():
             cuts = [min(end, start + max(0, total * number // n - before)) for number in range(n + 1)]
             for part, first, last in zip(parts, cuts, cuts[1:], strict=False):
@@ -159,13 +171,20 @@ class Scan:
         return f"Scan of {self.topic}: {what} in {len(self.ranges)} partition(s){columns}"
 
     def _batches(self) -> Iterator[pa.RecordBatch]:
-        decoder, whole = copy.deepcopy(self._decoder), self._latest_in  # DuckDB reads in several threads at once
-        ahead = {name: (start, whole[name][1]) for name, (start, _) in self.ranges.items()} if whole else {}
+        decoder = copy.deepcopy(self._decoder)  # DuckDB reads in several threads at once
+        ahead: Ranges = {}  # with `latest`, the records that can replace those of this scan
+        if self._latest_in:
+            for partition, (start, _) in self.ranges.items():
+                _, end = self._latest_in[partition]
+                ahead[partition] = (start, end)
+
         total = _length(self.ranges) + _length(ahead)
         with self._connection.source() as source, progress_bar(self.topic, total, self._shows_progress) as advance:
-            winners = _last_offsets(read_ranges(source, ahead, advance)) if whole else None
+            last_offsets = _last_offsets(read_ranges(source, ahead, advance)) if self._latest_in else None
             for raw in read_ranges(source, self.ranges, advance):
-                if len(raw := raw if winners is None else _latest(raw, winners)):
+                if last_offsets is not None:
+                    raw = _latest(raw, last_offsets)
+                if len(raw):
                     yield decoder.decode(raw)
             if source.topic_id(self.topic) != self._topic_id:
                 raise OffsetOutOfRangeError(
@@ -185,7 +204,8 @@ def _last_offsets(batches: Iterator[pa.RecordBatch]) -> dict[int, pa.Array]:
         last = table.group_by(["_partition", "_key"], use_threads=False).aggregate([("_offset", "max")])
         return last.rename_columns(columns.names)
 
-    table, rows_max = columns.empty_table(), 0
+    table = columns.empty_table()
+    rows_max = 0
     for raw in batches:
         table = pa.concat_tables([table, pa.table(raw.select(columns.names).cast(columns))])
         if len(table) > rows_max:
@@ -195,12 +215,14 @@ def _last_offsets(batches: Iterator[pa.RecordBatch]) -> dict[int, pa.Array]:
     return {number.as_py(): offsets.values for number, offsets in zip(*lists.columns, strict=True)}
 
 
-def _latest(raw: pa.RecordBatch, winners: dict[int, pa.Array]) -> pa.RecordBatch:
+def _latest(raw: pa.RecordBatch, last_offsets: dict[int, pa.Array]) -> pa.RecordBatch:
     """Drops replaced records and tombstones. A record without a key replaces no other."""
     is_kept = raw["_key"].is_null()
-    for number in pc.unique(raw["_partition"]).to_pylist():
-        is_here, last = pc.equal(raw["_partition"], number), winners.get(number, pa.arange(0, 0))
-        low, high = pc.min_max(raw["_offset"].filter(is_here)).values()
-        near = last.filter(pc.and_(pc.greater_equal(last, low), pc.less_equal(last, high)))
-        is_kept = pc.or_(is_kept, pc.and_(is_here, pc.is_in(raw["_offset"], near)))
+    for partition in pc.unique(raw["_partition"]).to_pylist():
+        in_partition = pc.equal(raw["_partition"], partition)
+        low, high = pc.min_max(raw["_offset"].filter(in_partition)).values()
+        offsets = last_offsets.get(partition, pa.arange(0, 0))
+        offsets_in_batch = offsets.filter(pc.and_(pc.greater_equal(offsets, low), pc.less_equal(offsets, high)))
+        is_last = pc.and_(in_partition, pc.is_in(raw["_offset"], offsets_in_batch))
+        is_kept = pc.or_(is_kept, is_last)
     return raw.filter(pc.and_(is_kept, raw["_value"].is_valid()))

@@ -25,6 +25,7 @@ from .raw import from_lists
 from .raw_reader import RawReader
 
 Ranges = dict[TopicPartition, tuple[int, int]]
+"""For each partition, the first offset and the one after the last."""
 
 
 class Source(Consumer):
@@ -37,7 +38,7 @@ class Source(Consumer):
         self._admin_arguments = {name: arguments[name] for name in arguments.keys() & CommonArguments.__annotations__}
 
     def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
-        """Like `Consumer.position`, without a call to the event loop if the position is known."""
+        """Returns the offset of the next record, without a call to the event loop if it is known."""
         known = self._of_core().of(partition).position
         return super().position(partition, timeout_ms) if known is None else known
 
@@ -68,7 +69,7 @@ class Source(Consumer):
             return str(admin.describe_topics([topic])[0].topic_id)
 
     def is_compacted(self, topic: str) -> bool:
-        """True if the topic's `cleanup.policy` includes "compact".
+        """Returns True if the topic's `cleanup.policy` includes "compact".
 
         :raises KafkaError: it does not exist
         """
@@ -78,9 +79,12 @@ class Source(Consumer):
 
 
 def _from_records(polled: Polled) -> pa.RecordBatch | None:
-    rows = list(chain.from_iterable(polled.values()))
-    names = ("partition", "offset", "timestamp", "key", "headers", "value")
-    return from_lists(*(list(map(attrgetter(name), rows)) for name in names)) if rows else None
+    records = list(chain.from_iterable(polled.values()))
+    if not records:
+        return None
+    fields = ("partition", "offset", "timestamp", "key", "headers", "value")
+    columns = [list(map(attrgetter(field), records)) for field in fields]
+    return from_lists(*columns)
 
 
 def read_ranges(
@@ -92,10 +96,11 @@ def read_ranges(
     :raises OffsetOutOfRangeError: records of a range have been deleted
     :raises KafkaTimeoutError: no partition has advanced for the source's `default_api_timeout_ms`
     """
-    positions = {name: start for name, (start, end) in ranges.items() if start < end}
+    positions = {partition: start for partition, (start, end) in ranges.items() if start < end}
+    ends = {partition: end for partition, (_, end) in ranges.items()}
     source.assign(positions)
-    for name, start in positions.items():
-        source.seek(name, start)
+    for partition, start in positions.items():
+        source.seek(partition, start)
     source.resume(*positions)
     deadline = time.monotonic() + source.api_timeout_ms / 1000
     while positions:
@@ -103,21 +108,30 @@ def read_ranges(
             batch = source.poll_batch(POLL_TO_END_MS)
         except OffsetOutOfRangeError as error:
             raise OffsetOutOfRangeError(f"records were deleted before they could be read: {error}") from None
-        moved = {name: now for name, before in positions.items() if (now := source.position(name)) != before}
-        advance(sum(min(now, ranges[name][1]) - positions[name] for name, now in moved.items()))
+
+        reached = {partition: source.position(partition) for partition in positions}
+        moved = {partition: offset for partition, offset in reached.items() if offset != positions[partition]}
+        advance(sum(min(offset, ends[partition]) - positions[partition] for partition, offset in moved.items()))
         positions |= moved
-        for name, position in moved.items():
-            if position >= (end := ranges[name][1]):
-                source.pause(name)
-                del positions[name]
-                if batch is not None and position > end:
-                    batch = batch.filter(
-                        pc.or_(pc.not_equal(batch["_partition"], name.partition), pc.less(batch["_offset"], end))
-                    )
+        for partition, offset in moved.items():
+            if offset >= ends[partition]:
+                source.pause(partition)
+                del positions[partition]
+            if offset > ends[partition] and batch is not None:
+                batch = _cut_at(batch, partition, ends[partition])
         if batch is not None and batch.num_rows:
             yield batch
+
         if moved:
             deadline = time.monotonic() + source.api_timeout_ms / 1000
         elif time.monotonic() > deadline:
-            name, position = min(positions.items())
-            raise KafkaTimeoutError(f"the brokers sent nothing of {name} from offset {position} to {ranges[name][1]}")
+            partition, offset = min(positions.items())
+            raise KafkaTimeoutError(
+                f"the brokers sent nothing of {partition} from offset {offset} to {ends[partition]}"
+            )
+
+
+def _cut_at(batch: pa.RecordBatch, partition: TopicPartition, end: int) -> pa.RecordBatch:
+    """Drops the rows of one partition from the offset `end` on."""
+    is_elsewhere = pc.not_equal(batch["_partition"], partition.partition)
+    return batch.filter(pc.or_(is_elsewhere, pc.less(batch["_offset"], end)))

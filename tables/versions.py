@@ -31,18 +31,30 @@ class Column:
         self._suffix = ""
         self._type = field.type  # of a nested type, only the kind counts
         self._metadata = _markers(field)
-        self._children = [Column(each) for each in _items(field.type)]
+        self._children = [Column(item) for item in _items(field.type)]
         self.sources: dict[Hashable, str] = {}
+        """The field's name in each version, by the version's key."""
         self._numbers: set[tuple[str, bytes | None]] = set()
+        """Each Protobuf message that has the field, with the field's number there."""
+
+    @property
+    def _full_name(self) -> str:
+        return self.name + self._suffix
 
     def field(self) -> pa.Field:
         """Returns the united field, which is nullable at any depth."""
-        inner, of = [each.field() for each in self._children], self._type
-        if pa.types.is_struct(of):
-            of = pa.struct(inner)
-        elif inner:
-            of = pa.map_(inner[0].with_nullable(False), inner[1]) if pa.types.is_map(of) else pa.list_(inner[0])
-        return pa.field(self.name + self._suffix, of, metadata=self._metadata or None)
+        return pa.field(self._full_name, self._united_type(), metadata=self._metadata or None)
+
+    def _united_type(self) -> pa.DataType:
+        fields = [child.field() for child in self._children]
+        if pa.types.is_struct(self._type):
+            return pa.struct(fields)
+        if pa.types.is_map(self._type):
+            key_field, item_field = fields
+            return pa.map_(key_field.with_nullable(False), item_field)
+        if pa.types.is_list(self._type):
+            return pa.list_(fields[0])
+        return self._type
 
     def add(self, field: pa.Field, version: Version) -> None:
         """Adds a version of this field, which must fit."""
@@ -58,86 +70,148 @@ class Column:
                 child.add(item, version)
 
     def _add_fields(self, fields: list[pa.Field], version: Version) -> None:
-        # A number is the best sign that two fields are the same. Then come a name, an alias, and a former name.
-        known: dict[Hashable, list[Column]] = defaultdict(list)
-        for column in self._children:
-            for sign in {*column._numbers, column.name, *((name,) for name in column.sources.values())}:
-                known[sign].append(column)
-        found: dict[str, Column] = {}
-        for signs in zip(*(_signs(field, version) for field in fields), strict=True):
-            for field, own in zip(fields, signs, strict=True):
-                for column in (column for sign in own for column in known[sign]):
-                    if field.name not in found and version.key not in column.sources and column._fits(field):
-                        found[field.name], column.sources[version.key] = column, field.name
+        """Adds the fields of a struct to the columns that they continue, or as new columns."""
+        matches = self._match(fields, version)
         for field in fields:
-            if (child := found.get(field.name)) is None:
-                self._children.append(child := Column(field))
+            child = matches.get(field.name)
+            if child is None:
+                child = Column(field)
+                self._children.append(child)
             elif version.renames and child.name != field.name:
-                child.name, child._suffix = field.name, ""
+                child.name = field.name
+                child._suffix = ""
             child.add(field, version)
-        taken = set()
+
+        taken_names = set()
         for child in self._children:  # the older column keeps its name
-            while child.name + child._suffix in taken:
+            while child._full_name in taken_names:
                 child._suffix += f"_{version.suffix}"
-            taken.add(child.name + child._suffix)
+            taken_names.add(child._full_name)
+
+    def _match(self, fields: list[pa.Field], version: Version) -> dict[str, Column]:
+        """Claims for each field the column that it continues, if any, and returns these by the fields' names."""
+        index = _ColumnIndex(self._children, version.message)
+        matches: dict[str, Column] = {}
+        # A number is the best sign that two fields are the same. All fields try one sign before any tries the next.
+        for find_columns in (index.by_number, index.by_name, index.by_alias, index.by_former_name):
+            for field in fields:
+                if field.name in matches:
+                    continue
+                for column in find_columns(field):
+                    if version.key not in column.sources and column._fits(field):
+                        column.sources[version.key] = field.name
+                        matches[field.name] = column
+                        break
+        return matches
 
     def _fits(self, field: pa.Field) -> bool:
+        """Returns True if this column can hold the field's values, if need be with a wider type."""
         if pa.types.is_struct(self._type) or self._children:
             pairs = zip(self._children, _items(field.type), strict=False)
             return self._type.id == field.type.id and all(child._fits(item) for child, item in pairs)
         return self._metadata == _markers(field) and _widened(self._type, field.type) is not None
 
     def convert(self, array: pa.Array, key: Hashable, to: pa.DataType) -> pa.Array:
-        """Converts the values of a version. `to` is the type of `field()`.
+        """Converts the values of one version to the united type.
 
-        :raises pa.ArrowInvalid: one would change
+        :param array: the values, with the type that this field has in that version
+        :param key: the key of the version
+        :param to: the type of `field()`
+        :raises pa.ArrowInvalid: a value would change
         """
         if pa.types.is_struct(to):
-            fields = [
-                child.convert(array.field(child.sources[key]), key, field.type)
-                if key in child.sources
-                else pa.nulls(len(array), field.type)
-                for child, field in zip(self._children, to, strict=True)
-            ]
-            return pa.StructArray.from_arrays(fields, fields=to, mask=array.is_null() if array.null_count else None)
-        if not self._children:
-            return array if array.type == to else array.cast(to)
-        parts = array.values.flatten() if pa.types.is_map(to) else [array.values]
-        inner = [c.convert(part, key, f.type) for c, part, f in zip(self._children, parts, _items(to), strict=True)]
+            return self._convert_structs(array, key, to)
+        if self._children:
+            return self._convert_lists(array, key, to)
+        return array if array.type == to else array.cast(to)
+
+    def _convert_structs(self, structs: pa.StructArray, key: Hashable, to: pa.StructType) -> pa.StructArray:
+        arrays = []
+        for child, field in zip(self._children, to, strict=True):
+            if key in child.sources:
+                arrays.append(child.convert(structs.field(child.sources[key]), key, field.type))
+            else:
+                arrays.append(pa.nulls(len(structs), field.type))
+        is_null = structs.is_null() if structs.null_count else None
+        return pa.StructArray.from_arrays(arrays, fields=to, mask=is_null)
+
+    def _convert_lists(self, lists: pa.ListArray, key: Hashable, to: pa.DataType) -> pa.Array:
+        """Converts the items of lists or maps. In Arrow, a map is a list of structs with a key and a value."""
         if pa.types.is_map(to):
-            inner = [pa.StructArray.from_arrays(inner, fields=_items(to))]
-        return pa.Array.from_buffers(to, len(array), array.buffers()[:2], offset=array.offset, children=inner)
+            key_column, value_column = self._children
+            map_keys, map_values = lists.values.flatten()
+            map_keys = key_column.convert(map_keys, key, to.key_type)
+            map_values = value_column.convert(map_values, key, to.item_type)
+            items = pa.StructArray.from_arrays([map_keys, map_values], fields=_items(to))
+        else:
+            items = self._children[0].convert(lists.values, key, to.value_type)
+        validity, offsets, *_ = lists.buffers()
+        return pa.Array.from_buffers(to, len(lists), [validity, offsets], offset=lists.offset, children=[items])
 
 
-def _signs(field: pa.Field, version: Version) -> tuple[list[Hashable], ...]:
-    metadata = field.metadata or {}
-    aliases: list[Hashable] = [(name,) for name in metadata.get(ALIASES, b"").decode().split(",") if name]
-    return (
-        [(version.message, metadata.get(NUMBER))],
-        [field.name],
-        aliases,
-        [] if NUMBER in metadata else [(field.name,)],
-    )
+class _ColumnIndex:
+    """Finds the columns of a struct that may be the same as a field of a new version."""
+
+    def __init__(self, columns: list[Column], message: str) -> None:
+        self._message = message
+        self._by_number: dict[tuple[str, bytes | None], list[Column]] = defaultdict(list)
+        self._by_name: dict[str, list[Column]] = defaultdict(list)
+        self._by_former_name: dict[str, list[Column]] = defaultdict(list)
+        for column in columns:
+            self._by_name[column.name].append(column)
+            for number in column._numbers:
+                self._by_number[number].append(column)
+            for name in set(column.sources.values()):
+                self._by_former_name[name].append(column)
+
+    def by_number(self, field: pa.Field) -> list[Column]:
+        number = (field.metadata or {}).get(NUMBER)
+        return self._by_number[self._message, number]
+
+    def by_name(self, field: pa.Field) -> list[Column]:
+        return self._by_name[field.name]
+
+    def by_alias(self, field: pa.Field) -> list[Column]:
+        aliases = (field.metadata or {}).get(ALIASES, b"").decode().split(",")
+        return [column for alias in aliases if alias for column in self._by_former_name[alias]]
+
+    def by_former_name(self, field: pa.Field) -> list[Column]:
+        if NUMBER in (field.metadata or {}):  # in Protobuf, a new field may take the name that another has given up
+            return []
+        return self._by_former_name[field.name]
 
 
-def _items(of: pa.DataType) -> list[pa.Field]:
-    return [of.key_field, of.item_field] if pa.types.is_map(of) else [of.value_field] if pa.types.is_list(of) else []
+def _items(arrow_type: pa.DataType) -> list[pa.Field]:
+    """Returns the inner fields of a map or a list, and none for other types."""
+    if pa.types.is_map(arrow_type):
+        return [arrow_type.key_field, arrow_type.item_field]
+    if pa.types.is_list(arrow_type):
+        return [arrow_type.value_field]
+    return []
 
 
 def _markers(field: pa.Field) -> dict[bytes, bytes]:
-    """The metadata that belongs to the type, such as the sign that a string is JSON text."""
+    """Returns the metadata that belongs to the type, such as the sign that a string is JSON text."""
     return {name: value for name, value in (field.metadata or {}).items() if name not in (NUMBER, ALIASES)}
 
 
-def _widened(one: pa.DataType, other: pa.DataType) -> pa.DataType | None:
-    """Returns a type for the values of both. Arrow alone would also unite decimals with floats, and round them."""
-    kinds = pa.types
-    families = (lambda of: kinds.is_integer(of) or kinds.is_floating(of), kinds.is_decimal, kinds.is_temporal)
-    if one == other or not any(family(one) and family(other) for family in families):
-        return one if one == other else None
-    if pa.uint64() in (one, other) and any(map(kinds.is_signed_integer, (one, other))):
+def _widened(first: pa.DataType, second: pa.DataType) -> pa.DataType | None:
+    """Returns a type for the values of both types, or None if there is none."""
+    if first == second:
+        return first
+    # Arrow alone would also unite decimals with floats, and round them.
+    families = (_is_integer_or_float, pa.types.is_decimal, pa.types.is_temporal)
+    if not any(is_member(first) and is_member(second) for is_member in families):
+        return None
+    has_sign = pa.types.is_signed_integer(first) or pa.types.is_signed_integer(second)
+    if has_sign and pa.uint64() in (first, second):
         return None
     try:
-        return pa.unify_schemas([pa.schema({"": one}), pa.schema({"": other})], promote_options="permissive")[0].type
+        united = pa.unify_schemas([pa.schema({"": first}), pa.schema({"": second})], promote_options="permissive")
     except pa.ArrowException:
         return None
+    return united.field(0).type
+
+
+def _is_integer_or_float(arrow_type: pa.DataType) -> bool:
+    return bool(pa.types.is_integer(arrow_type) or pa.types.is_floating(arrow_type))

@@ -80,13 +80,14 @@ def write(
         raise InvalidTopicError(problem)
     if not hasattr(frame, "__arrow_c_stream__") or hasattr(frame, "to_frame"):
         raise TypeError(f"a {type(frame).__name__} cannot be written; pass a DataFrame or a pyarrow.Table")
-    # pandas leaves even a named index out if its values form a range.
-    for name in [name for name in frame.index.names if name is not None][::-1] if hasattr(frame, "reset_index") else ():
-        is_copy = name in frame and list(frame[name]) == list(frame.index.get_level_values(name))
-        frame = frame.reset_index(name, drop=is_copy)
-    connection, count = Connection(**arguments), 0
+    if hasattr(frame, "reset_index"):
+        frame = _with_index_as_columns(frame)
+
+    connection = Connection(**arguments)
+    count = 0
     with ExitStack() as stack:
-        reader, registry = stack.enter_context(pa.RecordBatchReader.from_stream(frame)), connection.registry()
+        reader = stack.enter_context(pa.RecordBatchReader.from_stream(frame))
+        registry = connection.registry()
         records = _Records(topic, registry, reader.schema, key, format, message, prefix)
         has_fields = any(not name.startswith(prefix) for name in reader.schema.names)
         if registry is None and format is None and has_fields:
@@ -104,8 +105,20 @@ def write(
     return count
 
 
+def _with_index_as_columns(frame: Any) -> Any:
+    """Turns the named levels of a pandas index into columns. pandas leaves one out if its values form a range."""
+    names = [name for name in frame.index.names if name is not None]
+    for name in reversed(names):
+        is_copy = name in frame and list(frame[name]) == list(frame.index.get_level_values(name))
+        frame = frame.reset_index(name, drop=is_copy)
+    return frame
+
+
 def _refuse_to_mix_formats(topic: str, arguments: ConnectionArguments) -> None:
-    """A user who has forgotten to name the registry would add plain JSON to a topic that its consumers decode."""
+    """Raises an error if the topic's newest records name schemas.
+
+    A user who has forgotten to name the registry would add plain JSON to a topic that its consumers decode.
+    """
     with suppress(UnknownTopicOrPartitionError, TopicAuthorizationFailedError):
         newest = scan(topic, offset="-3", raw=True, progress=False, **arguments).reader().read_all()
         if seem_to_name_schemas(newest["_value"]):
@@ -113,18 +126,24 @@ def _refuse_to_mix_formats(topic: str, arguments: ConnectionArguments) -> None:
 
 
 def _send(producer: Any, topic: str, records: _Records, rows: pa.RecordBatch, first: int) -> None:
-    """Returns when all records are acknowledged."""
-    sent: list[Any] = []
+    """Sends rows, and waits until all are acknowledged. `first` is the number of the first row in the frame."""
+    deliveries = []
     try:
-        sent.extend(producer.send(topic, *record) for record in records.of(rows, first))
+        for value, key, headers, timestamp_ms in records.of(rows, first):
+            deliveries.append(producer.send(topic, value, key, headers, None, timestamp_ms))
         producer.flush()
-        for index, future in enumerate(sent):
-            if future.exception is not None:
-                del sent[index:]
-                raise future.exception
     except KafkaError as error:
-        error.add_note(f"Row {first + len(sent)} has failed. Other rows from {first} on may have reached the topic.")
+        _note_failed_row(error, first + len(deliveries), first)
         raise
+    for row, delivery in enumerate(deliveries, first):
+        failure = delivery.exception
+        if failure is not None:
+            _note_failed_row(failure, row, first)
+            raise failure
+
+
+def _note_failed_row(error: KafkaError, row: int, first: int) -> None:
+    error.add_note(f"Row {row} has failed. Other rows from {first} on may have reached the topic.")
 
 
 def _producer(connection: Connection, transactional_id: str | None) -> Any:
@@ -136,9 +155,12 @@ def _producer(connection: Connection, transactional_id: str | None) -> Any:
 
 
 def _slices(reader: pa.RecordBatchReader) -> Iterator[pa.RecordBatch]:
+    """Yields the rows in batches of at most `_ROWS_MAX` rows and about `_BYTES_MAX` bytes."""
     for batch in reader:
-        step = max(1, min(_ROWS_MAX, _BYTES_MAX * len(batch) // (batch.nbytes + 1)))
-        yield from (batch.slice(start, step) for start in range(0, len(batch), step))
+        rows_that_fit = _BYTES_MAX * len(batch) // (batch.nbytes + 1)
+        step = max(1, min(_ROWS_MAX, rows_that_fit))
+        for start in range(0, len(batch), step):
+            yield batch.slice(start, step)
 
 
 class _Records:
@@ -159,21 +181,27 @@ class _Records:
             wanted = family(OWN[name])
             if name in self._own and not family(schema.field(prefix + name).type).endswith((wanted, "null")):
                 raise ValueError(f"{prefix}{name} must be of the type {wanted}; to write it as a field, change prefix")
-        self._fields = [n for n in schema.names if n not in self._own.values() and not n.startswith("__index_level_")]
+        self._fields = [
+            name for name in schema.names if name not in self._own.values() and not name.startswith("__index_level_")
+        ]
         self._key = self._own.get("key") if key is None else key
-        if missing := {*([self._key] if isinstance(self._key, str) else self._key or ())} - {*schema.names}:
+        key_columns = [self._key] if isinstance(self._key, str) else self._key or []
+        if missing := set(key_columns) - set(schema.names):
             raise ValueError(f"key: the frame has no column {min(missing)!r}; it has {', '.join(schema.names)}")
         if not self._fields and "value" not in self._own and "deleted" not in self._own:
             raise ValueError("the frame has no column for the values")
+
         empty = pa.RecordBatch.from_struct_array(pa.nulls(0, pa.struct(schema)))
-        encoder = partial(_Encoder, topic, registry, is_scanned="offset" in self._own)
-        self._values = encoder("value", self._values_in(empty).type, format, message)
-        self._keys = encoder("key", self._keys_in(empty).type, self._values.format)
+        new_encoder = partial(_Encoder, topic, registry, is_scanned="offset" in self._own)
+        self._values = new_encoder("value", self._values_in(empty).type, format, message)
+        self._keys = new_encoder("key", self._keys_in(empty).type, self._values.format)
         if self._keys.columns is None and pa.types.is_floating(self._keys_in(empty).type):
             # pandas makes floats of integers with nulls, and "1.0" is another key than "1".
             raise ValueError(f"key: {self._key} has floats; cast it to integers or strings")
         # Such a header would name another schema than the id that is now in front.
-        self._stale = {wire_format.header_name(each.part) for each in (self._keys, self._values) if each.columns}
+        self._stale = {
+            wire_format.header_name(encoder.part) for encoder in (self._keys, self._values) if encoder.columns
+        }
 
     def _values_in(self, rows: pa.RecordBatch) -> pa.Array:
         return rows.select(self._fields).to_struct_array() if self._fields else pa.nulls(len(rows))
@@ -184,22 +212,26 @@ class _Records:
         return rows.select(self._key).to_struct_array() if self._key else pa.nulls(len(rows))
 
     def of(self, rows: pa.RecordBatch, first: int) -> Iterator[tuple[Any, ...]]:
-        """Returns the arguments of `Producer.send` for each row. `first` is the number of the first one."""
+        """Returns the value, key, headers and timestamp of each row. `first` is the number of the first row."""
         own = {name: rows[self._own[name]] if name in self._own else pa.nulls(len(rows)) for name in OWN}
-        if (bad := pc.index(own["error"].is_valid(), True).as_py()) >= 0:
-            raise InvalidRecordError(f"row {first + bad} is a bad record; filter by {self._own['error']} first")
+        bad_row = pc.index(own["error"].is_valid(), True).as_py()
+        if bad_row >= 0:
+            raise InvalidRecordError(f"row {first + bad_row} is a bad record; filter by {self._own['error']} first")
+
         deleted = own["deleted"].cast(pa.bool_()).fill_null(False)
         values = self._values.encode(self._values_in(rows), pc.or_(deleted, own["value"].is_valid()), first)
         if own["value"].null_count < len(rows):
             undecoded = zip(values, own["value"].to_pylist(), deleted.to_pylist(), strict=True)
             values = [value if given is None or is_deleted else given for value, given, is_deleted in undecoded]
-        keys = self._keys.encode(column := self._keys_in(rows), column.is_null(), first)
-        headers = [
-            each and [(header["name"], header["value"]) for header in each if header["name"] not in self._stale]
-            for each in own["headers"].to_pylist()
-        ]
+
+        key_column = self._keys_in(rows)
+        keys = self._keys.encode(key_column, key_column.is_null(), first)
+        headers = [self._header_pairs(structs) if structs else structs for structs in own["headers"].to_pylist()]
         times = own["timestamp"].cast(OWN["timestamp"], safe=False).cast(pa.int64()).to_pylist()
-        return zip(values, keys, headers, [None] * len(rows), times, strict=True)
+        return zip(values, keys, headers, times, strict=True)
+
+    def _header_pairs(self, headers: list[dict[str, Any]]) -> list[tuple[str, bytes | None]]:
+        return [(header["name"], header["value"]) for header in headers if header["name"] not in self._stale]
 
 
 class _Encoder:
@@ -210,30 +242,34 @@ class _Encoder:
         topic: str,
         registry: RegistryClient | None,
         part: wire_format.Part,
-        of: pa.DataType,
+        arrow_type: pa.DataType,
         format: str | None,
         message: str | None = None,
         *,
         is_scanned: bool,
     ) -> None:
-        self.part, self.format, self._start = part, format, b""
+        self.part = part
+        self.format = format
+        self._start = b""  # what each record begins with: the schema's id, and Protobuf's indexes
         self.columns: Columns | None = None  # None: bytes stay as they are, and all else becomes text
-        if pa.types.is_null(of):
+        if pa.types.is_null(arrow_type):
             return
         if registry is None:
             if format not in (None, "json"):
                 raise InvalidSchemaError(f"the format {format} needs a schema registry; pass registry_url")
             from .formats.json import columns_of_type  # here, because its libraries take time to import
 
-            self.columns = columns_of_type(of) if pa.types.is_nested(of) else None
+            self.columns = columns_of_type(arrow_type) if pa.types.is_nested(arrow_type) else None
             return
         subject = wire_format.subject_of(topic, part)
         if chosen := choose_schema(registry, subject, None):
-            schema_id, schema = chosen.id, Resolver(registry).schema(chosen.id, subject)  # needs no Protobuf compiler
-        elif pa.types.is_nested(of):
+            schema_id = chosen.id
+            schema = Resolver(registry).schema(schema_id, subject)  # needs no Protobuf compiler
+        elif pa.types.is_nested(arrow_type):
             if not is_scanned:  # a scan has the type null only if its schema says so
-                _require_types(of, part)
-            schema = format_of(SchemaType((format or "avro").upper())).schema_for(of, message or part.title())
+                _require_types(arrow_type, part)
+            schema_type = SchemaType((format or "avro").upper())
+            schema = format_of(schema_type).schema_for(arrow_type, message or part.title())
             schema_id = register(registry, subject, Draft(schema))[-1].id
         else:
             return
@@ -250,18 +286,21 @@ class _Encoder:
     def encode(self, values: pa.Array, absent: pa.Array, first: int) -> list[bytes | None]:
         """Returns the bytes for each row, or None where `absent` is true."""
         if self.columns is None:
-            return [each if each is None or type(each) is bytes else str(each).encode() for each in values.to_pylist()]
+            return [
+                value if value is None or type(value) is bytes else str(value).encode() for value in values.to_pylist()
+            ]
         if getattr(values.type, "names", ()) == ["value"] and not pa.types.is_struct(self.columns.type):
             values = values.field(0)  # as a scan gives it for a schema without fields, such as "string"
         if not absent.true_count:
             return self._encoded(self.columns, values, range(first, first + len(values)))
         present = pc.indices_nonzero(pc.invert(absent))
-        found = iter(self._encoded(self.columns, taken(values, present), pc.add(present, first).to_pylist()))
-        return [None if each else next(found) for each in absent.to_pylist()]
+        encoded = iter(self._encoded(self.columns, taken(values, present), pc.add(present, first).to_pylist()))
+        return [None if is_absent else next(encoded) for is_absent in absent.to_pylist()]
 
     def _encoded(self, columns: Columns, values: pa.Array, rows: Sequence[int]) -> list[bytes | None]:
+        """Encodes values whose row numbers are `rows`. After an error, it finds the bad row by halving."""
         try:
-            return [self._start + each for each in columns.encode(values)] if rows else []
+            return [self._start + data for data in columns.encode(values)] if rows else []
         except InvalidRecordError as error:
             if len(rows) == 1:
                 raise InvalidRecordError(f"the {self.part} of row {rows[0]} does not fit: {error}") from None
@@ -269,9 +308,12 @@ class _Encoder:
         return self._encoded(columns, values[:half], rows[:half]) + self._encoded(columns, values[half:], rows[half:])
 
 
-def _require_types(of: pa.DataType, path: str) -> None:
-    """A schema that is made from the type null would refuse the values of later frames."""
-    if pa.types.is_null(of):
+def _require_types(arrow_type: pa.DataType, path: str) -> None:
+    """Refuses the type null at any depth.
+
+    A schema that is made from the type null would refuse the values of later frames.
+    """
+    if pa.types.is_null(arrow_type):
         raise InvalidSchemaError(f"{path} has only nulls, so its type is not known; cast it to the type that it needs")
-    for field in map(of.field, range(of.num_fields)):
+    for field in map(arrow_type.field, range(arrow_type.num_fields)):
         _require_types(field.type, f"{path}.{field.name}")

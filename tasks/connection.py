@@ -25,7 +25,9 @@ class Connection:
     """
 
     def __init__(self, *, prefix: str = "", queue_options: Mapping[str, Any] | None = None, **arguments: Any) -> None:
-        self._prefix, self._queue_options, self._arguments = prefix, queue_options or {}, arguments
+        self._prefix = prefix
+        self._queue_options = queue_options or {}
+        self._arguments = arguments
         self._ensured: set[str] = set()
         self._producer: Producer | None = None
         self._lock = threading.Lock()
@@ -63,9 +65,13 @@ class Connection:
         with self._lock:
             if self._producer is None:
                 # A web request waits for this, so the producer's two minutes would be too long.
-                ms = self._arguments.get("request_timeout_ms", 30_000)
-                limits = {"max_block_ms": ms, "delivery_timeout_ms": ms, "allow_auto_create_topics": False}
-                self._producer = Producer(**self._arguments, **limits)
+                timeout_ms = self._arguments.get("request_timeout_ms", 30_000)
+                self._producer = Producer(
+                    **self._arguments,
+                    max_block_ms=timeout_ms,
+                    delivery_timeout_ms=timeout_ms,
+                    allow_auto_create_topics=False,
+                )
             producer = self._producer
         try:
             producer.send(name, value, delay=delay, at=at).get()
@@ -79,12 +85,19 @@ class Connection:
         return ShareConsumer(name, group_id=name, **self._arguments, **arguments)
 
     def is_idle(self, admin: Admin, queues: Iterable[str], *, with_delayed: bool = False) -> bool:
-        """True if no job is due or running. With `with_delayed`, no job may wait for its time or a retry either."""
-        names = [*map(self.topic, queues)]
+        """Returns True if no job is due or running.
+
+        With `with_delayed`, no job may wait for its time or a retry either.
+        """
+        names = [self.topic(queue) for queue in queues]
         before = [admin.list_share_group_offsets(name) for name in names]
-        for each in (each for group in before for each in group.values()):
-            if each.lag is None or (each.lag if with_delayed else each.waiting + each.in_work):
-                return False
+        for group in before:
+            for partition in group.values():
+                if partition.lag is None:
+                    return False
+                unfinished = partition.lag if with_delayed else partition.waiting + partition.in_work
+                if unfinished:
+                    return False
         if with_delayed and admin.count_scheduled(names) != 0:
             return False
         return before == [admin.list_share_group_offsets(name) for name in names]  # a job may have come since

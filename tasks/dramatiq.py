@@ -37,13 +37,14 @@ class KlammBroker(dramatiq.Broker):
             self.emit_after("declare_queue", queue_name)
 
     def enqueue(self, message: dramatiq.Message[Any], *, delay: int | None = None) -> dramatiq.Message[Any]:
-        """Returns when the message is stored. `delay` is in ms.
+        """Sends a message, and waits until it is stored. `delay` is in ms.
 
         :raises ConnectionFailed: it may not be stored
         """
         self.emit_before("enqueue", message, delay)
+        delay_s = delay / 1000 if delay and delay > 0 else None
         try:
-            self._connection.send(message.queue_name, message.encode(), delay=max(delay or 0, 0) / 1000 or None)
+            self._connection.send(message.queue_name, message.encode(), delay=delay_s)
         except KafkaError as error:
             self._thread.unsent = f"a retry or a further message could not be sent: {error}"
             _raise(error)
@@ -51,12 +52,17 @@ class KlammBroker(dramatiq.Broker):
         return message
 
     def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
-        """If middleware cannot send a retry or a pipeline's next step, Dramatiq would log that and drop the message."""
-        if is_processed := signal == "process_message":
-            self._thread.unsent = ""
+        """Calls the middleware, and notes on a processed message whether the middleware has failed to send something.
+
+        If a retry or a pipeline's next step cannot be sent, Dramatiq would only log that and drop the message.
+        """
+        if signal != "process_message":
+            super().emit_after(signal, *args, **kwargs)
+            return
+        message = args[0]
+        self._thread.unsent = ""
         super().emit_after(signal, *args, **kwargs)
-        if is_processed:
-            args[0].unsent = self._thread.unsent
+        message.unsent = self._thread.unsent
 
     def consume(self, queue_name: str, prefetch: int = 1, timeout: int = 30000) -> dramatiq.Consumer:
         """Joins the queue's group. At most `prefetch` messages are without an outcome at a time."""
@@ -82,9 +88,10 @@ class KlammBroker(dramatiq.Broker):
         """Deletes all messages of a queue, also delayed ones and those in its default topic for dead letters."""
         topic = self._connection.ensure(queue_name)
         with self._connection.admin() as admin:
-            found = {each.name: each.partitions for each in admin.describe_topics()}
-            for name in (*(topic + suffix for suffix in SUFFIXES), topic, f"dlq.{topic}"):
-                admin.delete_records({(name, each.partition): -1 for each in found.get(name, ())})
+            partitions = {description.name: description.partitions for description in admin.describe_topics()}
+            delay_topics = [topic + suffix for suffix in SUFFIXES]
+            for name in (*delay_topics, topic, f"dlq.{topic}"):
+                admin.delete_records({(name, partition.partition): -1 for partition in partitions.get(name, ())})
 
     def flush_all(self) -> None:
         """Flushes all declared queues."""
@@ -97,14 +104,21 @@ class KlammBroker(dramatiq.Broker):
 
 
 class _Message(dramatiq.MessageProxy):
-    """It knows the jobs that its consumer holds, because Dramatiq may acknowledge it through a newer consumer."""
+    """A message with its job.
+
+    It knows the jobs that its consumer holds, because Dramatiq may acknowledge it through a newer consumer.
+    """
 
     def __init__(self, message: dramatiq.Message[Any], job: Job, held: set[Job]) -> None:
         super().__init__(message)
-        self._job, self._held, self.unsent = job, held, ""
+        self._job = job
+        self._held = held
+        self.unsent = ""
+        """Why a retry or a further message could not be sent, if that has happened."""
         held.add(job)
 
     def let_go(self) -> Job:
+        """Removes the job from those that its consumer holds, and returns it so that it can get its outcome."""
         self._held.discard(self._job)
         return self._job
 
@@ -112,11 +126,15 @@ class _Message(dramatiq.MessageProxy):
 class _Consumer(dramatiq.Consumer):
     def __init__(self, jobs: ShareConsumer, queue_name: str, timeout_ms: int) -> None:
         self._jobs: ShareConsumer | None = jobs
-        self._queue_name, self._timeout_ms = queue_name, timeout_ms
+        self._queue_name = queue_name
+        self._timeout_ms = timeout_ms
         self._held: set[Job] = set()
 
     def __next__(self) -> _Message | None:
-        if self._jobs is None or (job := self._jobs.poll(self._timeout_ms)) is None:
+        if self._jobs is None:
+            return None
+        job = self._jobs.poll(self._timeout_ms)
+        if job is None:
             return None
         try:
             message = dramatiq.Message.decode(job.value)
@@ -143,9 +161,11 @@ class _Consumer(dramatiq.Consumer):
 
     def close(self) -> None:
         jobs, self._jobs = self._jobs, None
-        if jobs is not None and not self._held:
+        if jobs is None:
+            return
+        if not self._held:
             jobs.close()
-        elif jobs is not None:
+        else:
             # After a pause or an error, Dramatiq still runs these jobs. Closing would hand them to a second worker, so
             # that is left to the garbage collector, which finds the consumer after its last job.
             jobs.stop_taking()

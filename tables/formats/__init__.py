@@ -17,7 +17,7 @@ ALIASES: Final = b"klamm.aliases"
 
 
 class Columns(Protocol):
-    """For one writer's schema. Its data are the bytes after the schema's id and Protobuf's message indexes."""
+    """Converts the records of one schema. Their data are the bytes after the schema's id and Protobuf's indexes."""
 
     type: pa.DataType
     """A struct for a record, a message or an object. Fields are nullable at any depth. It has no Arrow unions."""
@@ -39,7 +39,7 @@ class Format(Protocol):
     """The functions of a format's module."""
 
     def columns(self, schema: Schema, message: Sequence[int] = (0,)) -> Columns:
-        """`message` has the indexes of a Protobuf message.
+        """Returns the converter for a schema's records. `message` has the indexes of a Protobuf message.
 
         :raises InvalidSchemaError: the schema cannot be used.
         """

@@ -34,8 +34,15 @@ millions of columns of a short schema; it then gets the next smaller depth."""
 _COLUMNS_MAX: Final = 50_000
 _DIGITS_MAX: Final = 38  # polars and DuckDB refuse decimal256
 _UNITS: Final = {"s": "seconds", "ms": "millis", "us": "micros", "ns": "nanos"}
-_PRIMITIVES: Final = {"int": pa.int32(), "long": pa.int64(), "boolean": pa.bool_(), "bytes": pa.binary()} | {
-    kind: pa.type_for_alias(kind) for kind in ("null", "float", "double", "string")
+_PRIMITIVES: Final = {
+    "int": pa.int32(),
+    "long": pa.int64(),
+    "boolean": pa.bool_(),
+    "bytes": pa.binary(),
+    "null": pa.null(),
+    "float": pa.float32(),
+    "double": pa.float64(),
+    "string": pa.string(),
 }
 _TIMES: Final = {
     ("int", "date"): pa.date32(),
@@ -48,18 +55,32 @@ _TIMES: Final = {
 }
 _CONTAINERS: Final = {"record": Node, "union": Branches, "array": Blocks, "map": Blocks}
 _SIZES: Final = {"boolean": 1, "float": 4, "double": 8, "string": -1, "bytes": -1}
-_WIDER: Final = (
-    dict.fromkeys((pa.int8(), pa.int16(), pa.uint8(), pa.uint16()), pa.int32())
-    | dict.fromkeys((pa.large_string(), pa.string_view(), pa.json_()), pa.string())
-    | dict.fromkeys((pa.large_binary(), pa.binary_view()), pa.binary())
-    | {pa.uint32(): pa.int64(), pa.uint64(): pa.decimal128(20, 0), pa.float16(): pa.float32()}
-    | {pa.date64(): pa.date32(), pa.time32("s"): pa.time32("ms"), pa.time64("ns"): pa.time64("us")}
-    | {pa.month_day_nano_interval(): pa.duration("us")}
-)
+"""The size of a value in bytes, or -1 if each value begins with its size."""
+_STRUCTS: Final = {"boolean": struct.Struct("<?"), "float": struct.Struct("<f"), "double": struct.Struct("<d")}
+_END_OF_BLOCKS: Final = b"\0"
+_WIDER: Final = {
+    pa.int8(): pa.int32(),
+    pa.int16(): pa.int32(),
+    pa.uint8(): pa.int32(),
+    pa.uint16(): pa.int32(),
+    pa.uint32(): pa.int64(),
+    pa.uint64(): pa.decimal128(20, 0),
+    pa.float16(): pa.float32(),
+    pa.large_string(): pa.string(),
+    pa.string_view(): pa.string(),
+    pa.json_(): pa.string(),
+    pa.large_binary(): pa.binary(),
+    pa.binary_view(): pa.binary(),
+    pa.date64(): pa.date32(),
+    pa.time32("s"): pa.time32("ms"),
+    pa.time64("ns"): pa.time64("us"),
+    pa.month_day_nano_interval(): pa.duration("us"),
+}
+"""For each type that Avro lacks, the type in which its values are written."""
 
 
 def columns(schema: Schema, message: Sequence[int] = (0,)) -> _Column:
-    """Avro has no `message`.
+    """Returns the converter for a schema's records. Avro has no `message`.
 
     :raises InvalidSchemaError: the schema cannot be used
     """
@@ -80,7 +101,7 @@ def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
 
 
 class _Column(NamedTuple):
-    """One place in a schema. That of the whole schema is its `Columns`."""
+    """One place in a schema. The column at the root is the schema's `Columns`."""
 
     schema: Type
     path: str
@@ -93,9 +114,12 @@ class _Column(NamedTuple):
         if not len(data):
             return pa.nulls(0, self.type)
         data = data.cast(pa.large_binary())
-        _, bounds, content = data.buffers()
-        offsets = memoryview(bounds)[data.offset * 8 : (data.offset + len(data) + 1) * 8].cast("q").tolist()
-        cursor, node = Cursor(content[offsets[0] : offsets[-1]].to_pybytes()), _node(self)
+        _, offset_buffer, content = data.buffers()
+        # The array may be a slice. It has one offset of 8 bytes for each record, and one more for the end.
+        offset_bytes = memoryview(offset_buffer)[data.offset * 8 : (data.offset + len(data) + 1) * 8]
+        offsets = offset_bytes.cast("q").tolist()
+        cursor = Cursor(content[offsets[0] : offsets[-1]].to_pybytes())
+        node = _node(self)
         cursor.read_all(node, offsets, EMPTY_ITEMS_MAX)
         return _array(self, node, pa.py_buffer(cursor.data))
 
@@ -115,35 +139,48 @@ class _Column(NamedTuple):
 
 
 def _column(schema: Type, path: str, outer: tuple[Type, ...], depth: int, budget: Iterator[int]) -> _Column:
+    """Builds the column for a type, with those of the types inside it.
+
+    :param outer: the types that contain this one
+    :param depth: the number of levels that may follow, below which values are JSON text
+    :param budget: has one item for each column that may still be built
+    :raises InvalidSchemaError: the budget is used up
+    """
     if not next(budget, 0):
         raise InvalidSchemaError
     if schema.kind in ("record", "array", "map") and (schema in outer or depth <= 0):
         return _Column(schema, path, "json", pa.string())  # an Arrow type cannot contain itself
-    made = partial(_Column, schema, path, schema.kind)
-    inner = partial(_column, outer=(*outer, schema), depth=depth - (2 if schema.kind == "map" else 1), budget=budget)
+    new_column = partial(_Column, schema, path, schema.kind)
+    levels = 2 if schema.kind == "map" else 1  # in Arrow, a map is a list of structs
+    inner = partial(_column, outer=(*outer, schema), depth=depth - levels, budget=budget)
     match schema.kind:
         case "record":
-            children = [inner(each.type, f"{path}.{name}") for name, each in schema.fields.items()]
+            children = [inner(field.type, f"{path}.{name}") for name, field in schema.fields.items()]
             pairs = zip(schema.fields.values(), children, strict=True)
-            fields = [_field(each.name, child.type, each.aliases) for each, child in pairs]
-            return made(pa.struct(fields) if fields else pa.bool_(), children)  # Parquet has no empty struct
+            fields = [_field(field.name, child.type, field.aliases) for field, child in pairs]
+            return new_column(pa.struct(fields) if fields else pa.bool_(), children)  # Parquet has no empty struct
         case "union":
-            children = [inner(each, path) for each in schema.members]
-            branches = {index: each for index, each in enumerate(children) if each.kind != "null"}
-            fields = [_branch_field(each, schema) for each in branches.values()] or [pa.field("", pa.null())]
-            return made(pa.struct(fields) if len(fields) > 1 else fields[0].type, children, list(branches))
+            children = [inner(member, path) for member in schema.members]
+            branches = {index: child for index, child in enumerate(children) if child.kind != "null"}
+            fields = [_branch_field(branch, schema) for branch in branches.values()] or [pa.field("", pa.null())]
+            return new_column(pa.struct(fields) if len(fields) > 1 else fields[0].type, children, list(branches))
         case "array":
             item = inner(schema.members[0], f"{path}[]")
-            return made(pa.list_(item.type), [item])
+            return new_column(pa.list_(item.type), [item])
         case "map":
-            entry = [inner(each, path + "{}") for each in (Type("string"), *schema.members)]
-            return made(pa.map_(pa.string(), entry[1].type), entry)
+            key = inner(Type("string"), path + "{}")
+            value = inner(schema.members[0], path + "{}")
+            return new_column(pa.map_(pa.string(), value.type), [key, value])
+    return new_column(_scalar_type(schema))
+
+
+def _scalar_type(schema: Type) -> pa.DataType:
     if notation(schema) == "decimal" and schema.properties["precision"] <= _DIGITS_MAX:
-        return made(pa.decimal128(schema.properties["precision"], schema.properties.get("scale", 0)))
+        return pa.decimal128(schema.properties["precision"], schema.properties.get("scale", 0))
     if schema.kind == "enum" or notation(schema) in ("decimal", "uuid"):
-        return made(pa.string())
+        return pa.string()
     plain = _PRIMITIVES.get(schema.kind, pa.binary(schema.size or -1))  # polars refuses the size 0
-    return made(_TIMES.get((schema.kind, schema.logical_type), plain))
+    return _TIMES.get((schema.kind, schema.logical_type), plain)
 
 
 def _field(name: str, arrow_type: pa.DataType, aliases: Sequence[str]) -> pa.Field:
@@ -151,9 +188,13 @@ def _field(name: str, arrow_type: pa.DataType, aliases: Sequence[str]) -> pa.Fie
 
 
 def _branch_field(branch: _Column, union: Type) -> pa.Field:
-    """The name has a namespace only if another branch would have the same name."""
-    name, aliases = branch.schema.name, [each.rpartition(".")[2] for each in branch.schema.aliases]
-    is_unique = sum((each.name or each.kind).lower() == name.lower() for each in union.members) == 1
+    """Returns the field for a union's branch.
+
+    The name has a namespace only if another branch would have the same name.
+    """
+    name = branch.schema.name
+    aliases = [alias.rpartition(".")[2] for alias in branch.schema.aliases]
+    is_unique = sum((member.name or member.kind).lower() == name.lower() for member in union.members) == 1
     return _field(name if is_unique else branch.schema.branch_name, branch.type, aliases)
 
 
@@ -163,7 +204,7 @@ def _node(column: _Column) -> Node:
     if column.kind in ("int", "long", "enum"):
         return Longs(column.path, [])
     if column.kind in _CONTAINERS:
-        return _CONTAINERS[column.kind](column.path, [_node(each) for each in column.children])
+        return _CONTAINERS[column.kind](column.path, [_node(child) for child in column.children])
     return Spans(column.path, [], _SIZES.get(column.kind, column.schema.size))
 
 
@@ -172,9 +213,9 @@ def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
     if not node.count or column.type == pa.null():
         return pa.nulls(node.count, column.type)
     if isinstance(node, Texts):
-        return pa.array([json.dumps(each, ensure_ascii=False, separators=(",", ":")) for each in node.values])
+        return pa.array([json.dumps(value, ensure_ascii=False, separators=(",", ":")) for value in node.values])
     notes = pa.Array.from_buffers(pa.int64(), len(node.notes) // 8, [None, pa.py_buffer(node.notes.getvalue())])
-    arrays = [_array(child, each, data) for child, each in zip(column.children, node.children, strict=True)]
+    arrays = [_array(child, child_node, data) for child, child_node in zip(column.children, node.children, strict=True)]
     if column.kind == "record":
         return pa.StructArray.from_arrays(arrays, type=column.type) if arrays else pa.repeat(True, node.count)
     if column.kind == "union":
@@ -193,7 +234,8 @@ def _array(column: _Column, node: Node, data: pa.Buffer) -> pa.Array:
 
 
 def _union_array(column: _Column, notes: pa.Array, arrays: list[pa.Array]) -> pa.Array:
-    spread = []
+    """Builds a union's values. `notes` has the branch of each row, and `arrays` has the values of each branch."""
+    spread = []  # for each branch, an array of all rows, with null where a row has another branch
     for index in column.branches:
         is_chosen = pc.equal(notes, index)
         places = pc.subtract(pc.cumulative_sum(is_chosen.cast(pa.int64())), 1)
@@ -205,6 +247,7 @@ def _union_array(column: _Column, notes: pa.Array, arrays: list[pa.Array]) -> pa
 
 
 def _scalar_array(column: _Column, notes: pa.Array, data: pa.Buffer) -> pa.Array:
+    """Builds scalars. `notes` has the numbers themselves, or the start and the end of each value in `data`."""
     if column.kind == "enum":
         return pa.array(column.schema.symbols, pa.string()).take(notes)
     if column.kind in ("int", "long"):
@@ -213,10 +256,12 @@ def _scalar_array(column: _Column, notes: pa.Array, data: pa.Buffer) -> pa.Array
     spans = pa.Array.from_buffers(pa.large_binary(), len(notes) - 1, [None, notes.buffers()[1], data])
     raw = spans.take(pa.arange(0, len(notes), 2))
     if pa.types.is_decimal(column.type):
-        items = [int.from_bytes(each, signed=True).to_bytes(16, "little", signed=True) for each in raw.to_pylist()]
+        items = [
+            int.from_bytes(unscaled, signed=True).to_bytes(16, "little", signed=True) for unscaled in raw.to_pylist()
+        ]
         return pa.array(items, pa.binary(16)).view(column.type)
     if notation(column.schema):
-        return pa.array([shown(each, column.schema) for each in raw.to_pylist()], column.type)
+        return pa.array([shown(value, column.schema) for value in raw.to_pylist()], column.type)
     if column.kind == "boolean":
         return pa.array([False, True]).take(raw.cast(pa.binary(1)).view(pa.uint8()))
     if column.kind in ("float", "double"):
@@ -225,50 +270,60 @@ def _scalar_array(column: _Column, notes: pa.Array, data: pa.Buffer) -> pa.Array
 
 
 def _validated(values: pa.Array) -> pa.Array:
-    """:raises ValueError: a text is not UTF-8, a time is not within a day, or a decimal has too many digits"""
+    """Checks the values, and returns them.
+
+    :raises ValueError: a text is not UTF-8, a time is not within a day, or a decimal has too many digits
+    """
     values.validate(full=True)
     return values
 
 
 def _encode_scalars(column: _Column, values: pa.Array) -> list[bytes]:
-    schema, kind = column.schema, column.kind
+    schema = column.schema
+    kind = column.kind
     if notation(schema) in ("decimal", "uuid"):
-        raw = [raw_of(json_of(each, schema), schema) for each in values.to_pylist()]
+        raw = [raw_of(json_of(value, schema), schema) for value in values.to_pylist()]
     else:
         values = _validated(cast(values, column.type, column.path))
         if kind == "json":
-            return [AvroCodec(schema).encode(json.loads(each)) for each in values.to_pylist()]
+            return [AvroCodec(schema).encode(json.loads(text)) for text in values.to_pylist()]
         if kind == "enum":
-            return [write_varint(schema.symbols.index(each)) for each in values.to_pylist()]
+            return [write_varint(schema.symbols.index(symbol)) for symbol in values.to_pylist()]
         if kind in ("int", "long"):
             return list(map(write_varint, values.view(_PRIMITIVES[kind]).to_pylist()))
         if kind in ("boolean", "float", "double"):
-            return list(map(struct.Struct("<?" if kind == "boolean" else f"<{kind[0]}").pack, values.to_pylist()))
+            return list(map(_STRUCTS[kind].pack, values.to_pylist()))
         raw = values.cast(pa.binary()).to_pylist()
     if kind == "fixed" and set(map(len, raw)) != {schema.size}:
         raise ValueError
-    return raw if kind == "fixed" else [write_varint(len(each)) + each for each in raw]
+    return raw if kind == "fixed" else [write_varint(len(data)) + data for data in raw]
 
 
 def _encode_records(column: _Column, values: pa.Array) -> list[bytes]:
-    """A missing field gets its default, or null if it has none."""
+    """Encodes an array of structs. A missing field gets its default, or null if it has none."""
     is_empty = values.type == column.type == pa.bool_() and not values.false_count
     given = {} if is_empty else fields_of(values, column.schema.fields, column.path)
+    # For each field, its bytes in each row. The first list is for records without fields.
     parts = [[b""] * len(values)]
     for (name, field), child in zip(column.schema.fields.items(), column.children, strict=True):
         if name in given or field.default is NO_DEFAULT:
             parts.append(child.encode(given.get(name, pa.nulls(len(values)))))
         else:
-            parts.append([AvroCodec(Type("record", column.path, fields={name: field})).encode({})] * len(values))
+            default = AvroCodec(Type("record", column.path, fields={name: field})).encode({})
+            parts.append([default] * len(values))
     return list(map(b"".join, zip(*parts, strict=True)))
 
 
 def _encode_lists(column: _Column, values: pa.Array) -> list[bytes]:
     lists = lists_of(values, column.path, is_map=column.kind == "map")
     arrays = lists.values.flatten() if column.kind == "map" else [lists.values]
-    parts = [child.encode(each) for child, each in zip(column.children, arrays, strict=True)]
-    items, sizes = map(b"".join, zip(*parts, strict=True)), lists.value_lengths().to_pylist()
-    return [b"".join((write_varint(size), *islice(items, size), b"\0")) if size else b"\0" for size in sizes]
+    parts = [child.encode(array) for child, array in zip(column.children, arrays, strict=True)]
+    items = map(b"".join, zip(*parts, strict=True))
+    sizes = lists.value_lengths().to_pylist()
+    return [
+        b"".join((write_varint(size), *islice(items, size), _END_OF_BLOCKS)) if size else _END_OF_BLOCKS
+        for size in sizes
+    ]
 
 
 def _encode_unions(column: _Column, values: pa.Array) -> list[bytes]:
@@ -276,7 +331,7 @@ def _encode_unions(column: _Column, values: pa.Array) -> list[bytes]:
         return _encode_branches(column, {}, len(values))
     if len(column.branches) > 1 and pa.types.is_struct(values.type) and {*values.type.names} <= {*column.type.names}:
         fields = fields_of(values, column.type.names, column.path)
-        given = {column.branches[column.type.get_field_index(name)]: each for name, each in fields.items()}
+        given = {column.branches[column.type.get_field_index(name)]: array for name, array in fields.items()}
         return _encode_branches(column, given, len(values))
     errors = []  # any other column goes into one branch that takes it, preferably one of the same type
     for index in sorted(column.branches, key=lambda index: column.children[index].type != values.type):
@@ -288,11 +343,13 @@ def _encode_unions(column: _Column, values: pa.Array) -> list[bytes]:
 
 
 def _encode_branches(column: _Column, given: dict[int, pa.Array], count: int) -> list[bytes]:
-    null = next((write_varint(index) for index, each in enumerate(column.children) if each.kind == "null"), b"")
+    """Encodes `count` unions. `given` has an array for each branch's index, with null in the rows of other branches."""
+    null = next((write_varint(index) for index, child in enumerate(column.children) if child.kind == "null"), b"")
     encoded = [null] * count
-    for index, each in given.items():
-        values = unpacked(each, column.children[index].type)
-        rows, tag = pc.indices_nonzero(values.is_valid()), write_varint(index)
+    for index, array in given.items():
+        values = unpacked(array, column.children[index].type)
+        rows = pc.indices_nonzero(values.is_valid())
+        tag = write_varint(index)
         values = taken(values, rows) if values.null_count else values
         for row, item in zip(rows.to_pylist(), column.children[index].encode(values), strict=True):
             if encoded[row] != null:
@@ -325,9 +382,12 @@ def _avro_type(arrow_type: pa.DataType, path: str) -> Any:
     wider = _WIDER.get(arrow_type, arrow_type)
     if pa.types.is_decimal(wider) and 0 <= wider.scale <= wider.precision:
         return {"type": "bytes", "logicalType": "decimal", "precision": wider.precision, "scale": wider.scale}
-    for key, known in (*_PRIMITIVES.items(), *_TIMES.items()):
-        if known == wider:
-            return key if isinstance(key, str) else {"type": key[0], "logicalType": key[1]}
+    for kind, primitive_type in _PRIMITIVES.items():
+        if primitive_type == wider:
+            return kind
+    for (kind, logical_type), time_type in _TIMES.items():
+        if time_type == wider:
+            return {"type": kind, "logicalType": logical_type}
     raise InvalidSchemaError(f"{path} has the type {arrow_type}, which Avro does not have. Cast it, or leave it out")
 
 

@@ -27,7 +27,10 @@ class Cursor:
         self.items_left: i64 = 0
 
     def read_all(self, root: Node, offsets: list[int], empty_items_max: i64) -> None:
-        """`offsets` are those of an Arrow array, and the first of them stands for the start of the data."""
+        """Lets `root` read every record.
+
+        `offsets` are those of an Arrow array, and the first of them stands for the start of the data.
+        """
         first: i64 = offsets[0]
         for index in range(1, len(offsets)):
             self.end = offsets[index] - first

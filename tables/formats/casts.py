@@ -15,18 +15,24 @@ LISTS: Final = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListView
 
 
 def unpacked(values: pa.Array, wanted: pa.DataType) -> pa.Array:
-    """The same values without a dictionary or an extension type. An array of the type null gets the wanted type."""
+    """Returns the same values without a dictionary or an extension type.
+
+    An array of the type null gets the wanted type.
+    """
     if isinstance(values, pa.ExtensionArray):
-        is_uuid = values.type == pa.uuid() and wanted == pa.string()
-        return pa.array([each and str(each) for each in values.to_pylist()], wanted) if is_uuid else values.storage
+        if values.type == pa.uuid() and wanted == pa.string():
+            return pa.array([None if uuid is None else str(uuid) for uuid in values.to_pylist()], wanted)
+        return values.storage
     if pa.types.is_dictionary(values.type):
-        is_view = pa.types.is_string_view(values.type.value_type)
-        values = (values.dictionary.cast(pa.large_string()) if is_view else values.dictionary).take(values.indices)
+        dictionary = values.dictionary
+        if pa.types.is_string_view(values.type.value_type):  # `take` refuses views
+            dictionary = dictionary.cast(pa.large_string())
+        values = dictionary.take(values.indices)
     return pa.nulls(len(values), wanted) if values.null_count == len(values) else values
 
 
 def taken(values: pa.Array, rows: pa.Array) -> pa.Array:
-    """Like `take`, which refuses the string views that polars uses."""
+    """Returns the values in these rows. Arrow's own `take` refuses the string views that polars uses."""
     return pa.ListViewArray.from_arrays(rows.cast(pa.int32()), pa.repeat(1, len(rows)), values).flatten()
 
 
@@ -46,10 +52,14 @@ def fields_of(values: pa.Array, known: Container[str], path: str) -> dict[str, p
 def lists_of(values: pa.Array, path: str, *, is_map: bool) -> pa.ListArray:
     """Returns plain lists whose `values` are just their items. A map may be given as a list of structs."""
     if pa.types.is_map(values.type):  # Arrow's cast gives a field of the type null a wrong length
-        kind, buffers = pa.list_(values.type.field(0)), values.buffers()[:2]
-        values = pa.Array.from_buffers(kind, len(values), buffers, offset=values.offset, children=[values.values])
+        kind = pa.list_(values.type.field(0))
+        validity, bounds, *_ = values.buffers()
+        values = pa.Array.from_buffers(
+            kind, len(values), [validity, bounds], offset=values.offset, children=[values.values]
+        )
     require(isinstance(values.type, LISTS), f"{path} must be a {'map' if is_map else 'list'}, not {values.type}")
-    items, lengths = values.flatten(), pc.list_value_length(values).fill_null(0).cast(pa.int32())
+    items = values.flatten()
+    lengths = pc.list_value_length(values).fill_null(0).cast(pa.int32())
     offsets = pc.cumulative_sum_checked(pa.concat_arrays([pa.array([0], pa.int32()), lengths]))
     if is_map:
         items = items if len(items) else pa.nulls(0, pa.struct({"key": pa.string(), "value": pa.null()}))
@@ -62,13 +72,22 @@ def lists_of(values: pa.Array, path: str, *, is_map: bool) -> pa.ListArray:
 
 
 def has_repeated_keys(maps: pa.ListArray, keys: pa.Array) -> bool:
-    """Most readers would drop one of two values with the same key, and DuckDB would refuse the whole batch."""
-    numbers = unpacked(keys, pa.string()).dictionary_encode().indices
-    return len(pc.add(pc.multiply(pc.list_parent_indices(maps), len(keys)), numbers).unique()) < len(keys)
+    """Returns True if a map has a key twice.
+
+    `keys` has the keys of all maps, one map after the other. Most readers would drop one of two values with the same
+    key, and DuckDB would refuse the whole batch.
+    """
+    key_numbers = unpacked(keys, pa.string()).dictionary_encode().indices
+    map_numbers = pc.list_parent_indices(maps)
+    entry_ids = pc.add(pc.multiply(map_numbers, len(keys)), key_numbers)  # equal only for the same key in the same map
+    return len(entry_ids.unique()) < len(keys)
 
 
 def family(kind: pa.DataType) -> str:
-    """Types of one family have the same sort of values. Arrow's casts also parse text, and make times of numbers."""
+    """Returns a name, such as "number", that is the same for all types with the same sort of values.
+
+    Casts stay within a family, because Arrow's own would also parse text, and make times of numbers.
+    """
     name = re.sub(r"^large_|^fixed_size_|_view$|\d*([\[(<].*)?$", "", str(kind))
     if name in ("int", "uint", "halffloat", "float", "double", "decimal"):
         return "number"
@@ -78,18 +97,14 @@ def family(kind: pa.DataType) -> str:
 
 
 def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:
-    """For scalars.
+    """Casts an array of scalars to another type.
 
     :raises InvalidRecordError: a value would change. The message names the column by `path`.
     """
     if values.type == kind:
         return values
     if pa.types.is_interval(values.type) and pa.types.is_duration(kind):  # DuckDB has no other type for durations
-        spans = values.to_pylist()
-        is_exact = not any(each and (each.months or each.nanoseconds % 1000) for each in spans)
-        require(is_exact, f"{path} has an interval with months or nanoseconds")
-        micros = [each and each.days * 86_400_000_000 + each.nanoseconds // 1000 for each in spans]
-        values = cast(pa.array(micros, pa.decimal128(38)), pa.int64(), path).view(pa.duration("us"))
+        values = _durations(values, path)
     is_decimal_text = pa.types.is_decimal(values.type) and kind == pa.string()
     is_day = {family(values.type), family(kind)} == {"date", "local timestamp"}  # pandas has dates as timestamps
     is_related = is_decimal_text or is_day or family(values.type) == family(kind)
@@ -105,13 +120,30 @@ def cast(values: pa.Array, kind: pa.DataType, path: str) -> pa.Array:
     return result
 
 
+def _durations(intervals: pa.Array, path: str) -> pa.Array:
+    """Converts intervals of months, days and nanoseconds to durations in microseconds."""
+    micros: list[int | None] = []
+    for interval in intervals.to_pylist():
+        if interval is None:
+            micros.append(None)
+        elif interval.months or interval.nanoseconds % 1000:
+            raise InvalidRecordError(f"{path} has an interval with months or nanoseconds")
+        else:
+            micros.append(interval.days * 86_400_000_000 + interval.nanoseconds // 1000)
+    return cast(pa.array(micros, pa.decimal128(38)), pa.int64(), path).view(pa.duration("us"))
+
+
 def _nearest(values: pa.Array, kind: pa.DataType) -> pa.Array:
-    """Arrow's direct cast between decimals and floats does not give the nearest number."""
+    """Casts values.
+
+    Between decimals and floats it goes through text, because Arrow's direct cast does not give the nearest number.
+    """
     pair = (values.type, kind)
     is_inexact = any(map(pa.types.is_decimal, pair)) and any(map(pa.types.is_floating, pair))
     return (values.cast(pa.string()) if is_inexact else values).cast(kind)
 
 
 def require(condition: object, problem: str) -> None:
+    """Raises an `InvalidRecordError` with the problem unless the condition holds."""
     if not condition:
         raise InvalidRecordError(problem)

@@ -33,12 +33,15 @@ _quote: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def columns(schema: Schema, message: Sequence[int] = (0,), timezone: str | None = None) -> JsonColumns:
-    """:raises InvalidSchemaError: the schema cannot be used"""
+    """Returns the converter for a schema's records.
+
+    :raises InvalidSchemaError: the schema cannot be used
+    """
     return JsonColumns(schema, None, timezone)
 
 
 def columns_of_type(arrow_type: pa.DataType, timezone: str | None = None) -> JsonColumns:
-    """For records without a schema.
+    """Returns the converter for records without a schema.
 
     :raises InvalidSchemaError: JSON has no such type
     """
@@ -47,7 +50,7 @@ def columns_of_type(arrow_type: pa.DataType, timezone: str | None = None) -> Jso
 
 
 def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
-    """Its objects are closed, so that a later version can add fields.
+    """Returns a schema for a type. Its objects are closed, so that a later version can add fields.
 
     :raises InvalidSchemaError: JSON lacks a type
     """
@@ -58,12 +61,14 @@ def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
 def infer(values: pa.BinaryArray) -> pa.DataType | None:
     """Returns a struct if at least half of the values are JSON objects. Fields of mixed or unknown type are text."""
     objects = []
-    for data in (sample := values.drop_null().to_pylist()):
+    sample = values.drop_null().to_pylist()
+    for data in sample:
         with suppress(InvalidRecordError):
-            if isinstance(value := _parse(data, "$"), dict) and not any(map(BAD_NAME.search, value)):
+            value = _parse(data, "$")
+            if isinstance(value, dict) and not any(map(BAD_NAME.search, value)):
                 objects.append(value)
-    found = _inferred("", objects, 0).type
-    return found if pa.types.is_struct(found) and 2 * len(objects) >= len(sample) else None
+    arrow_type = _inferred("", objects, 0).type
+    return arrow_type if pa.types.is_struct(arrow_type) and 2 * len(objects) >= len(sample) else None
 
 
 class JsonColumns:
@@ -73,20 +78,27 @@ class JsonColumns:
         document = Document(schema)
         graph = load(document, document.likely_draft)
         self._codec = JsonCodec(graph, document.name)
-        self._root = root = root_part(graph, document.name, 3000 + len(schema.text) // 5)
-        for part in root.walk():
+        root = root_part(graph, document.name, parts_max=3000 + len(schema.text) // 5)
+        self._root = root
+        parts = root.walk()
+        for part in parts:
             part.timezone = timezone
-        self._has_rules = any(each.has_rules for each in root.walk())
-        self._has_extra = root.kind == "object" and _EXTRA not in root.children and any(p.is_open for p in root.walk())
+        self._has_rules = any(part.has_rules for part in parts)
+        self._has_extra = root.kind == "object" and _EXTRA not in root.children and any(part.is_open for part in parts)
         if self._has_extra:
             arrow_type = pa.struct([*root.type, pa.field(_EXTRA, pa.string(), metadata=TEXT)])
         self.type = root.type if arrow_type is None else arrow_type
-        self._fast_type, self._parsed_type = _read_type(root, is_fast=True), _read_type(root, is_fast=False)
+        self._fast_type = _read_type(root, is_fast=True)
+        self._parsed_type = _read_type(root, is_fast=False)
 
     def decode(self, data: pa.BinaryArray) -> pa.Array:
-        """:raises InvalidRecordError: at least one record is not JSON, does not fit, or would change"""
+        """Returns one value of `type` for each record.
+
+        :raises InvalidRecordError: at least one record is not JSON, does not fit, or would change
+        """
         try:
-            array, extras = self._read_fast(data), pa.nulls(len(data), pa.string())
+            array = self._read_fast(data)
+            extras = pa.nulls(len(data), pa.string())
             if array is None:
                 array, extras = self._read_exactly(data)
             if self._has_extra:
@@ -97,18 +109,24 @@ class JsonColumns:
             raise InvalidRecordError(f"{self._root.path} {problem}") from None
 
     def encode(self, values: pa.Array) -> Sequence[bytes]:
-        """:raises InvalidRecordError: at least one value does not fit, or would change"""
+        """Returns the JSON of each value.
+
+        :raises InvalidRecordError: at least one value does not fit, or would change
+        """
         if self._has_extra and pa.types.is_struct(values.type) and _EXTRA in values.type.names:
             fields = dict(zip(values.type.names, values.flatten(), strict=True))
             if fields.pop(_EXTRA).null_count < len(values):
                 raise InvalidRecordError(f"{_EXTRA} cannot be written. Add its fields to the schema, or drop it")
             values = pa.StructArray.from_arrays([*fields.values()], [*fields], mask=values.is_null())
-        records: list[bytes] = _or_null(_texts(values, self._root), self._root).cast(pa.binary()).to_pylist()
-        for record in records if self._has_rules else ():
-            self._codec.decode(record)
+        texts = _or_null(_texts(values, self._root), self._root)
+        records: list[bytes] = texts.cast(pa.binary()).to_pylist()
+        if self._has_rules:
+            for record in records:
+                self._codec.decode(record)  # checks it against the whole schema
         return records
 
     def _read_fast(self, data: pa.BinaryArray) -> pa.Array | None:
+        """Reads the records with pyarrow's reader. Returns None if Python's parser must decide."""
         if len(data) < _FAST_RECORDS_MIN or self._root.kind != "object":
             return None
         with suppress(pa.ArrowException, InvalidRecordError):
@@ -126,10 +144,14 @@ class JsonColumns:
         return None
 
     def _read_exactly(self, data: pa.BinaryArray) -> tuple[pa.Array, pa.Array]:
-        rows, extras, root = [], [], self._root
+        """Reads the records with Python's parser. Returns their values, and the JSON texts for the column `_extra`."""
+        root = self._root
+        rows = []
+        extras = []
         for record in data.to_pylist():
             extra: dict[Any, Any] = {}
-            if (value := _parse(record, root.path)) is None and not root.is_nullable:
+            value = _parse(record, root.path)
+            if value is None and not root.is_nullable:
                 raise InvalidRecordError(f"{root.path} is null")
             rows.append(_convert(value, root, (), extra if self._has_extra else None))
             extras.append(_dump(extra) if extra else None)
@@ -137,16 +159,17 @@ class JsonColumns:
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    if len(found := dict(pairs)) < len(pairs):
+    members = dict(pairs)
+    if len(members) < len(pairs):
         raise KeyError
-    return found
+    return members
 
 
 _DECODER: Final = json.JSONDecoder(object_pairs_hook=_object, parse_float=Decimal, parse_constant=Decimal)
 
 
 def _parse(data: bytes, path: str) -> Any:
-    """Fractions become decimals, so that nothing is rounded yet. It accepts NaN, which Python's producers write."""
+    """Parses JSON, with fractions as decimals so that nothing is rounded yet. It accepts NaN, which Python writes."""
     try:
         return _DECODER.decode(data.decode().removeprefix("\ufeff"))
     except json.JSONDecodeError as error:
@@ -159,47 +182,52 @@ def _parse(data: bytes, path: str) -> Any:
 
 def _dump(value: Any) -> str:
     if isinstance(value, dict):
-        return "{" + ",".join([f"{_dump(str(name))}:{_dump(each)}" for name, each in value.items()]) + "}"
+        return "{" + ",".join([f"{_dump(str(name))}:{_dump(member)}" for name, member in value.items()]) + "}"
     if isinstance(value, list):
         return f"[{','.join(map(_dump, value))}]"
-    # Half of a surrogate pair becomes its escape again.
-    return str(value) if type(value) in (int, Decimal) else _quote(value).encode(errors="backslashreplace").decode()
+    if type(value) in (int, Decimal):
+        return str(value)
+    return _quote(value).encode(errors="backslashreplace").decode()  # half of a surrogate pair becomes its escape again
 
 
 def _inferred(name: str, values: list[Any], depth: int) -> pa.Field:
-    values = [each for each in values if each is not None]
+    """Returns a field whose type can hold all of these parsed values."""
+    values = [value for value in values if value is not None]
     kinds = set(map(type, values))
     if kinds == {dict} and depth < DEPTH_MAX:
         fields: dict[str, list[Any]] = {}
         for value in values:
-            for key, each in value.items():
-                fields.setdefault(key, []).append(each)
+            for key, member in value.items():
+                fields.setdefault(key, []).append(member)
         if len(fields) <= _INFERRED_FIELDS_MAX and are_column_names(fields, is_nested=depth > 0):
-            return pa.field(name, pa.struct([_inferred(key, each, depth + 1) for key, each in fields.items()]))
+            return pa.field(name, pa.struct([_inferred(key, members, depth + 1) for key, members in fields.items()]))
     elif kinds == {list} and depth < DEPTH_MAX:
-        return pa.field(name, pa.list_(_inferred("item", [each for value in values for each in value], depth + 1)))
+        items = [item for value in values for item in value]
+        return pa.field(name, pa.list_(_inferred("item", items, depth + 1)))
     elif kinds in ({str}, {bool}):
         return pa.field(name, pa.string() if str in kinds else pa.bool_())
     elif kinds and kinds <= {int, Decimal}:
-        of = pa.int64() if kinds == {int} else pa.float64()
-        if all(_number(each, of) is not None for each in values):
-            return pa.field(name, of)
+        arrow_type = pa.int64() if kinds == {int} else pa.float64()
+        if all(_number(number, arrow_type) is not None for number in values):
+            return pa.field(name, arrow_type)
     return pa.field(name, pa.string(), metadata=TEXT)
 
 
-def _number(value: int | Decimal, of: pa.DataType) -> int | float | Decimal | None:
-    """Returns None if the type cannot hold the value."""
-    if pa.types.is_floating(of):
-        number = float(exact := Decimal(value))
+def _number(value: int | Decimal, arrow_type: pa.DataType) -> int | float | Decimal | None:
+    """Converts a number for an Arrow type. Returns None if the type cannot hold it."""
+    if pa.types.is_floating(arrow_type):
+        exact = Decimal(value)
+        number = float(exact)
         if isinstance(value, int):  # JavaScript writes a large double as its shortest digits, filled up with zeros
             return number if number == value or Decimal(repr(number)) == value else None
         return number if math.isfinite(number) or not exact.is_finite() else None
     if isinstance(value, Decimal) and not (value.is_finite() and (value.is_zero() or abs(value.adjusted()) < 99)):
         return None
-    if pa.types.is_decimal(of):
-        scaled, rest = divmod((ratio := value.as_integer_ratio())[0] * 10**of.scale, ratio[1])
-        return None if rest or abs(scaled) >= 10**of.precision else Decimal(f"{scaled}e-{of.scale}")
-    lowest = -(2**63) if pa.types.is_signed_integer(of) else 0
+    if pa.types.is_decimal(arrow_type):
+        numerator, denominator = value.as_integer_ratio()
+        scaled, rest = divmod(numerator * 10**arrow_type.scale, denominator)
+        return None if rest or abs(scaled) >= 10**arrow_type.precision else Decimal(f"{scaled}e-{arrow_type.scale}")
+    lowest = -(2**63) if pa.types.is_signed_integer(arrow_type) else 0
     return int(value) if lowest <= value < lowest + 2**64 and value == int(value) else None
 
 
@@ -218,21 +246,24 @@ def _convert(value: Any, part: Part, place: tuple[Any, ...], extra: dict[Any, An
             for step in place:
                 target = target.setdefault(step, {})
             target[name] = value.pop(name)
-        return {name: _convert(each, part.children[name], (*place, name), extra) for name, each in value.items()}
+        return {name: _convert(member, part.children[name], (*place, name), extra) for name, member in value.items()}
     if kind is dict and part.kind == "map":
-        return [(key, _convert(each, part.children["item"], (*place, key), extra)) for key, each in value.items()]
+        return [(key, _convert(member, part.children["item"], (*place, key), extra)) for key, member in value.items()]
     if kind is list and part.kind == "array":
-        return [_convert(each, part.children["item"], (*place, index), extra) for index, each in enumerate(value)]
+        return [_convert(item, part.children["item"], (*place, index), extra) for index, item in enumerate(value)]
     if kind in (int, Decimal) and part.kind in _NUMBERS and (number := _number(value, part.type)) is not None:
         return number
     raise InvalidRecordError(f"{part.path} has a value that does not fit the type {part.type}")
 
 
 def _read_type(part: Part, *, is_fast: bool) -> pa.DataType:
-    """Times are read as strings. pyarrow's reader may find only null where it cannot be trusted."""
+    """Returns the type in which a part is first read.
+
+    Times are read as strings. Where pyarrow's reader cannot be trusted, it gets the type null, and so refuses values.
+    """
     if is_fast and (part.kind in ("text", "map") or pa.types.is_decimal(part.type)):
         return pa.null()
-    inner = {name: _read_type(each, is_fast=is_fast) for name, each in part.children.items()}
+    inner = {name: _read_type(child, is_fast=is_fast) for name, child in part.children.items()}
     if part.kind == "object":
         return pa.struct(inner)
     if inner:
@@ -245,17 +276,24 @@ def _finish(array: pa.Array, part: Part, *, is_fast: bool) -> pa.Array:
     if array.null_count == len(array):
         return pa.nulls(len(array), part.type)
     if part.kind == "object":
-        fields = [_finish(*each, is_fast=is_fast) for each in zip(array.flatten(), part.children.values(), strict=True)]
+        pairs = zip(array.flatten(), part.children.values(), strict=True)
+        fields = [_finish(values, child, is_fast=is_fast) for values, child in pairs]
         return pa.StructArray.from_arrays(fields, fields=part.type, mask=array.is_null())
-    if part.children:
-        is_map = part.kind == "map"
-        items = _finish(array.items if is_map else array.values, part.children["item"], is_fast=is_fast)
-        inner = (array.keys, items) if is_map else (items,)
-        return type(array).from_arrays(array.offsets, *inner, type=part.type, mask=array.is_null())
+    if part.kind == "map":
+        items = _finish(array.items, part.children["item"], is_fast=is_fast)
+        return pa.MapArray.from_arrays(array.offsets, array.keys, items, type=part.type, mask=array.is_null())
+    if part.kind == "array":
+        items = _finish(array.values, part.children["item"], is_fast=is_fast)
+        return pa.ListArray.from_arrays(array.offsets, items, type=part.type, mask=array.is_null())
     if is_fast and pa.types.is_floating(part.type) and pc.max(pc.abs(array)).as_py() >= 2**53:
         raise InvalidRecordError(f"{part.path} may have been rounded")
     with suppress(pa.ArrowInvalid):
         return array.cast(part.type)
+    return _parse_times(array, part)
+
+
+def _parse_times(array: pa.StringArray, part: Part) -> pa.Array:
+    """Parses the dates or times that Arrow's cast has refused."""
     try:  # RFC 3339 also allows small letters, and any number of digits
         texts = pc.replace_substring_regex(pc.ascii_upper(array), r"(\.\d{6})\d+", r"\1")
         is_local = pc.match_substring_regex(texts, r"[T ][\d:.]+$")  # as pydantic writes a naive datetime
@@ -269,11 +307,14 @@ def _finish(array: pa.Array, part: Part, *, is_fast: bool) -> pa.Array:
 
 
 def _join(*pieces: Any) -> pa.Array:
+    """Concatenates strings and arrays of strings, row by row. A row is null if one of its pieces is."""
     return pc.binary_join_element_wise(*pieces, "")
 
 
 def _or_null(texts: pa.Array, part: Part, parents: pa.Array | None = None) -> pa.Array:
-    if not part.is_nullable and texts.null_count > (0 if parents is None else parents.null_count):
+    """Replaces nulls with the text "null". If the part allows none, a text may be null only where its parent is."""
+    null_parents = 0 if parents is None else parents.null_count
+    if not part.is_nullable and texts.null_count > null_parents:
         raise InvalidRecordError(f"{part.path} is missing or null, which its schema does not allow")
     return texts.fill_null("null")
 
@@ -286,50 +327,58 @@ def _texts(array: pa.Array, part: Part) -> pa.Array:
     if part.kind == "text":
         require(family(array.type) == "string", f"{part.path} must be a string with JSON text, not {array.type}")
         texts = array.cast(pa.large_binary()).to_pylist()
-        return pa.array([None if each is None else _dump(_parse(each, part.path)) for each in texts], pa.string())
+        return pa.array([None if text is None else _dump(_parse(text, part.path)) for text in texts], pa.string())
     if part.kind == "object":
         return _object_texts(array, part)
     if not part.children:
         return _scalar_texts(array, part)
-    lists, item = lists_of(array, part.path, is_map=part.kind == "map"), part.children["item"]
+    lists = lists_of(array, part.path, is_map=part.kind == "map")
+    item = part.children["item"]
     if part.kind == "array":
-        return _join("[", _grouped(_or_null(_texts(lists.values, item), item), lists), "]")
+        item_texts = _or_null(_texts(lists.values, item), item)
+        return _join("[", _grouped(item_texts, lists), "]")
     keys, values = lists.values.flatten()
-    members = _join(_texts(keys, Part(part.path, "string")), ":", _or_null(_texts(values, item), item))
-    return _join("{", _grouped(members, lists), "}")
+    key_texts = _texts(keys, Part(part.path, "string"))
+    value_texts = _or_null(_texts(values, item), item)
+    return _join("{", _grouped(_join(key_texts, ":", value_texts), lists), "}")
 
 
 def _grouped(items: pa.Array, lists: pa.ListArray) -> pa.Array:
+    """Joins the texts of each list's items with commas."""
     return pc.binary_join(pa.ListArray.from_arrays(lists.offsets, items, mask=lists.is_null()), ",")
 
 
 def _object_texts(array: pa.StructArray, part: Part) -> pa.Array:
-    """A null is left out if the schema does not allow it."""
-    fields, members = fields_of(array, part.children, part.path), []
+    """Returns the JSON text of each struct. A null is left out if the schema does not allow it."""
+    fields = fields_of(array, part.children, part.path)
+    members = []
     for name, child in part.children.items():
         if name in fields or name in part.required:
             texts = _texts(fields.get(name, pa.nulls(len(array))), child)
-            texts = _or_null(texts, child, array) if name in part.required or child.is_nullable else texts
+            if name in part.required or child.is_nullable:
+                texts = _or_null(texts, child, array)
             members.append(_join(f",{_quote(name)}:", texts).fill_null(""))
-    inside = pc.ascii_ltrim(_join(pc.if_else(array.is_valid(), "", None), *members), ",")
+    starts = pc.if_else(array.is_valid(), "", None)  # keeps a null object null
+    inside = pc.ascii_ltrim(_join(starts, *members), ",")
     return _join("{", inside, "}")
 
 
 def _scalar_texts(array: pa.Array, part: Part) -> pa.Array:
-    of = part.type
-    if family(array.type) == "string" and pa.types.is_temporal(of):
+    arrow_type = part.type
+    if family(array.type) == "string" and pa.types.is_temporal(arrow_type):
         with suppress(pa.ArrowInvalid):  # then `cast` refuses the strings
-            array = array.cast(pa.string()).cast(of)
-    values = cast(array, of, part.path)
-    texts = (values.cast(pa.timestamp("us")) if pa.types.is_timestamp(of) else values).cast(pa.string())
-    if of == pa.string():
+            array = array.cast(pa.string()).cast(arrow_type)
+    values = cast(array, arrow_type, part.path)
+    texts = (values.cast(pa.timestamp("us")) if pa.types.is_timestamp(arrow_type) else values).cast(pa.string())
+    if arrow_type == pa.string():
         if pc.any(pc.match_substring_regex(texts, r'["\\\x00-\x1f]')).as_py():
-            return pa.array([None if each is None else _quote(each) for each in texts.to_pylist()], of)
+            return pa.array([None if text is None else _quote(text) for text in texts.to_pylist()], arrow_type)
         return _join('"', texts, '"')
-    if pa.types.is_temporal(of):
+    if pa.types.is_temporal(arrow_type):
         require(pc.all(pc.match_substring_regex(texts, r"^\d{4}-")).as_py(), f"{part.path} has a year that JSON lacks")
-        return _join('"', pc.replace_substring(texts, " ", "T"), 'Z"' if getattr(of, "tz", None) else '"')
-    if pa.types.is_floating(of):
+        return _join('"', pc.replace_substring(texts, " ", "T"), 'Z"' if getattr(arrow_type, "tz", None) else '"')
+    if pa.types.is_floating(arrow_type):
         require(pc.all(pc.is_finite(values)).as_py(), f"{part.path} is NaN or infinite, which JSON cannot hold")
-        return pc.if_else(pc.ascii_is_decimal(pc.ascii_ltrim(texts, "-")), _join(texts, ".0"), texts)
+        looks_like_integer = pc.ascii_is_decimal(pc.ascii_ltrim(texts, "-"))
+        return pc.if_else(looks_like_integer, _join(texts, ".0"), texts)
     return texts

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
 import pyarrow as pa
@@ -49,12 +51,15 @@ class Part:
         return pa.field(name, self.type, metadata=TEXT if self.kind == "text" else None)
 
     def walk(self) -> list[Part]:
-        """This part and all that it contains."""
-        return [self, *(each for child in self.children.values() for each in child.walk())]
+        """Returns this part and all that it contains."""
+        return [self, *(part for child in self.children.values() for part in child.walk())]
 
 
 def root_part(root: Node, name: str, parts_max: int) -> Part:
-    """A few `$ref` can describe millions of fields. Such a schema gets fewer levels, with JSON text below them."""
+    """Returns the part for a whole record.
+
+    A few `$ref` can describe millions of fields. Such a schema gets fewer levels, with JSON text below them.
+    """
     if "properties" in root and "type" not in root:
         root = Node(root, type=["object"])
     for depth in (DEPTH_MAX, 6, 4, 3, 2, 1):
@@ -64,45 +69,83 @@ def root_part(root: Node, name: str, parts_max: int) -> Part:
 
 
 def _part(nodes: tuple[Node, ...], path: str, outer: tuple[set[Node], ...], depth: int, budget: Budget) -> Part:
+    """Builds the part for the values that fit all nodes. It stays JSON text if no Arrow type describes them.
+
+    :param outer: the nodes of each object or array around this part, by which a recursive schema is recognized
+    :param depth: the number of levels below which values are JSON text
+    :raises TooComplexError: the budget is spent
+    """
     budget.spend()
     try:
         cases = list(Cases(Budget(100_000)).of(nodes))
     except (TooComplexError, RecursionError):
         return Part(path, is_nullable=False, has_rules=True)
-    filled = [each for each in cases if each.type != "null"]
-    kinds = {each.type for each in filled}
-    kind = "number" if kinds == {"integer", "number"} else kinds.pop() if len(kinds) == 1 else ""
-    # Only what all alternatives have in common decides the type.
-    shared = [node for node in filled[0].nodes if all(node in each.nodes for each in filled)] if filled else []
-    case, containers = Case(tuple(shared), kind), {node for node in shared if node.keys() & _CONTAINERS}
-    names = dict.fromkeys(name for node in reversed(shared) for name in node.get("properties", ()))
-    part, rest = Part(path, is_nullable=len(filled) < len(cases)), tuple(case.rules("additionalProperties"))
-    inner, has_patterns = ((*outer, containers), depth, budget), bool(case.rules("patternProperties"))
-    if kind not in ("", "object", "array"):
-        part.kind, part.type = kind, _scalar_type(case)
-    elif len(outer) >= depth or containers in outer:
-        pass
-    elif kind == "object" and are_column_names(names, is_nested=bool(outer)):
-        part.children = {name: _part(case.property(name), f"{path}.{name}", *inner) for name in names}
-        part.kind, part.type = kind, pa.struct([each.as_field(name) for name, each in part.children.items()])
-        part.is_open, part.required = has_patterns or NOTHING not in rest, case.required()
-    elif kind == "object" and rest and not names and not has_patterns:
-        if (item := _part(rest, f"{path}[]", *inner)).kind != "text":
-            part.kind, part.type, part.children = "map", pa.map_(_STRING, item.type), {"item": item}
-    elif kind == "array" and case.rules("items") and not case.rules("prefixItems"):
-        item = _part(case.item(0), f"{path}[]", *inner)
-        part.kind, part.type, part.children = kind, pa.list_(item.as_field("item")), {"item": item}
+    not_null = [case for case in cases if case.type != "null"]
+    common = _common_case(not_null)
+    containers = {node for node in common.nodes if node.keys() & _CONTAINERS}
+
+    part = Part(path, is_nullable=len(not_null) < len(cases))
+    if common.type not in ("", "object", "array"):
+        part.kind = common.type
+        part.type = _scalar_type(common)
+    elif len(outer) < depth and containers not in outer:
+        child_part = partial(_part, outer=(*outer, containers), depth=depth, budget=budget)
+        _add_children(part, common, child_part, is_nested=bool(outer))
     part.has_rules = (
-        any(node.keys() - _TYPE_KEYWORDS for each in cases for node in each.nodes)
-        or len({each.type for each in cases}) < len(cases)
-        or not case.required() <= names.keys()
+        any(node.keys() - _TYPE_KEYWORDS for case in cases for node in case.nodes)
+        or len({case.type for case in cases}) < len(cases)
+        or not common.required() <= _property_names(common).keys()
         or (part.kind == "text" and any(nodes))
     )
     return part
 
 
+def _common_case(cases: list[Case]) -> Case:
+    """Returns what all alternatives have in common, which alone decides the type. Its type is "" if theirs differ."""
+    if not cases:
+        return Case((), "")
+    shared = tuple(node for node in cases[0].nodes if all(node in case.nodes for case in cases))
+    kinds = {case.type for case in cases}
+    if kinds == {"integer", "number"}:
+        return Case(shared, "number")
+    return Case(shared, kinds.pop() if len(kinds) == 1 else "")
+
+
+def _property_names(case: Case) -> dict[str, None]:
+    return dict.fromkeys(name for node in reversed(case.nodes) for name in node.get("properties", ()))
+
+
+def _add_children(
+    part: Part, case: Case, child_part: Callable[[tuple[Node, ...], str], Part], *, is_nested: bool
+) -> None:
+    """Makes a part a struct, a map or a list, if one of these can hold its values."""
+    names = _property_names(case)
+    additional = tuple(case.rules("additionalProperties"))
+    has_patterns = bool(case.rules("patternProperties"))
+    if case.type == "object" and are_column_names(names, is_nested=is_nested):
+        part.kind = "object"
+        part.children = {name: child_part(case.property(name), f"{part.path}.{name}") for name in names}
+        part.type = pa.struct([child.as_field(name) for name, child in part.children.items()])
+        part.is_open = has_patterns or NOTHING not in additional
+        part.required = case.required()
+    elif case.type == "object" and additional and not names and not has_patterns:
+        item = child_part(additional, f"{part.path}[]")
+        if item.kind != "text":
+            part.kind = "map"
+            part.type = pa.map_(_STRING, item.type)
+            part.children = {"item": item}
+    elif case.type == "array" and case.rules("items") and not case.rules("prefixItems"):
+        item = child_part(case.item(0), f"{part.path}[]")
+        part.kind = "array"
+        part.type = pa.list_(item.as_field("item"))
+        part.children = {"item": item}
+
+
 def are_column_names(names: dict[str, Any], *, is_nested: bool) -> bool:
-    """DuckDB needs the names in a struct to differ by more than case."""
+    """Returns True if these names can be the fields of a struct.
+
+    DuckDB needs the names in a struct to differ by more than case.
+    """
     is_distinct = len({name.lower() for name in names if name}) == len(names)
     return bool(names) and not any(map(BAD_NAME.search, names)) and (is_distinct or not is_nested)
 
@@ -121,36 +164,50 @@ def _scalar_type(case: Case) -> pa.DataType:
 
 
 def json_schema_of(column: pa.Field, path: str, depth: int = 0) -> dict[str, Any]:
-    """Everything may be null, except for a whole record.
+    """Returns the JSON Schema of a column. Everything may be null, except for a whole record.
 
     :raises InvalidSchemaError: JSON has no such type
     """
-    of = column.type.value_type if pa.types.is_dictionary(column.type) else column.type
-    found: dict[str, Any]
-    if pa.types.is_null(of) or TEXT.items() <= (column.metadata or {}).items():
+    arrow_type = column.type.value_type if pa.types.is_dictionary(column.type) else column.type
+    schema: dict[str, Any]
+    if pa.types.is_null(arrow_type) or TEXT.items() <= (column.metadata or {}).items():
         return {}
-    if pa.types.is_nested(of) and depth >= DEPTH_MAX:
+    if pa.types.is_nested(arrow_type) and depth >= DEPTH_MAX:
         raise InvalidSchemaError(f"{path} is nested more than {DEPTH_MAX} levels deep")
-    if pa.types.is_struct(of):
-        fields = {each.name: json_schema_of(each, f"{path}.{each.name}", depth + 1) for each in of}
-        if len(fields) < of.num_fields or not are_column_names(fields, is_nested=depth > 0):
+    if pa.types.is_struct(arrow_type):
+        fields = {child.name: json_schema_of(child, f"{path}.{child.name}", depth + 1) for child in arrow_type}
+        if len(fields) < arrow_type.num_fields or not are_column_names(fields, is_nested=depth > 0):
             raise InvalidSchemaError(f"{path} needs at least one field, and names that differ by more than case")
-        found = {"type": "object", "properties": fields, "additionalProperties": False}
-    elif pa.types.is_map(of) and family(of.key_type) == "string":
-        found = {"type": "object", "additionalProperties": json_schema_of(of.item_field, f"{path}[]", depth + 1)}
-    elif isinstance(of, LISTS):
-        found = {"type": "array", "items": json_schema_of(of.value_field, f"{path}[]", depth + 1)}
-    elif pa.types.is_integer(of):
-        found = {"type": "integer"} | ({"minimum": 0, "maximum": 2**64 - 1} if of == pa.uint64() else {})
-    elif pa.types.is_decimal(of) and of.precision <= 38 and of.scale >= 0:
-        found = {"type": "number", "format": f"decimal({of.precision},{of.scale})"}
-    elif pa.types.is_timestamp(of) or pa.types.is_date(of):
-        form = "date" if pa.types.is_date(of) else "date-time" if of.tz else "date-time-local"
-        found = {"type": "string", "format": form}
-    elif family(of) == "string" or of == pa.uuid():
-        found = {"type": "string"}
-    elif pa.types.is_floating(of) or of == pa.bool_():
-        found = {"type": "boolean" if of == pa.bool_() else "number"}
+        schema = {"type": "object", "properties": fields, "additionalProperties": False}
+    elif pa.types.is_map(arrow_type) and family(arrow_type.key_type) == "string":
+        schema = {
+            "type": "object",
+            "additionalProperties": json_schema_of(arrow_type.item_field, f"{path}[]", depth + 1),
+        }
+    elif isinstance(arrow_type, LISTS):
+        schema = {"type": "array", "items": json_schema_of(arrow_type.value_field, f"{path}[]", depth + 1)}
     else:
-        raise InvalidSchemaError(f"{path} has the type {of}, which JSON lacks. Convert it, or use another format")
-    return found | {"type": [found["type"], "null"]} if depth else found
+        schema = _scalar_schema(arrow_type, path)
+    if depth:
+        schema["type"] = [schema["type"], "null"]
+    return schema
+
+
+def _scalar_schema(arrow_type: pa.DataType, path: str) -> dict[str, Any]:
+    if arrow_type == pa.uint64():
+        return {"type": "integer", "minimum": 0, "maximum": 2**64 - 1}
+    if pa.types.is_integer(arrow_type):
+        return {"type": "integer"}
+    if pa.types.is_decimal(arrow_type) and arrow_type.precision <= 38 and arrow_type.scale >= 0:
+        return {"type": "number", "format": f"decimal({arrow_type.precision},{arrow_type.scale})"}
+    if pa.types.is_date(arrow_type):
+        return {"type": "string", "format": "date"}
+    if pa.types.is_timestamp(arrow_type):
+        return {"type": "string", "format": "date-time" if arrow_type.tz else "date-time-local"}
+    if family(arrow_type) == "string" or arrow_type == pa.uuid():
+        return {"type": "string"}
+    if pa.types.is_floating(arrow_type):
+        return {"type": "number"}
+    if arrow_type == pa.bool_():
+        return {"type": "boolean"}
+    raise InvalidSchemaError(f"{path} has the type {arrow_type}, which JSON lacks. Convert it, or use another format")

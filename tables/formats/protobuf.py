@@ -50,31 +50,40 @@ def columns(schema: Schema, message: Sequence[int] = (0,)) -> Columns:
 
 
 class _Columns:
+    """The `Columns` of one Protobuf message."""
+
     def __init__(self, descriptor: Any, files: list[FileDescriptorProto], depth: int) -> None:
-        self._name, self._codec = descriptor.name, MessageCodec(descriptor.file.pool, descriptor.full_name)
+        self._name = descriptor.name
+        self._codec = MessageCodec(descriptor.file.pool, descriptor.full_name)
         builder = Builder(depth)
         self._root = builder.struct(descriptor, descriptor.name, ())
         self.type = self._root.type
+
         # Many records are parsed in one call, as the rows of a `Batch`. `Frames` joins their bytes into one.
         file = builder.file
-        for name, kind in (("Batch", {"type": "TYPE_MESSAGE", "type_name": "M0"}), ("Frames", {"type": "TYPE_BYTES"})):
-            file.message_type.add(name=name).field.add(name="rows", number=1, label="LABEL_REPEATED", **kind)
+        batch = file.message_type.add(name="Batch")
+        batch.field.add(name="rows", number=1, label="LABEL_REPEATED", type="TYPE_MESSAGE", type_name="M0")
+        frames = file.message_type.add(name="Frames")
+        frames.field.add(name="rows", number=1, label="LABEL_REPEATED", type="TYPE_BYTES")
         self._checked = _classes(*files, file)["Batch"]
-        fields = [field for each in file.message_type for field in each.field]
+
+        fields = [field for message in file.message_type for field in message.field]
         for field in fields:
             if field.type_name.startswith("."):  # one of the user's messages, which becomes JSON text
                 field.ClearField("type_name")
                 field.type = Field.TYPE_BYTES
         self._plain = _classes(file)
-        fits = all(field.type != Field.TYPE_GROUP and field.number <= _PTARS_NUMBER_MAX for field in fields)
+
+        self._ptars: Any = None
+        if ptars and all(field.type != Field.TYPE_GROUP and field.number <= _PTARS_NUMBER_MAX for field in fields):
+            self._ptars = ptars.HandlerPool([self._plain["Batch"].DESCRIPTOR.file])
         # ptars packs every list of numbers. A key must get the same bytes with and without it.
         lists = [field for field in fields if field.label == Field.LABEL_REPEATED and not field.options.packed]
         self._is_packed = all(field.type_name or field.type in (Field.TYPE_STRING, Field.TYPE_BYTES) for field in lists)
-        self._ptars = ptars and fits and ptars.HandlerPool([self._plain["Batch"].DESCRIPTOR.file])
 
     def decode(self, data: pa.BinaryArray) -> pa.Array:
         try:
-            checked = [self._check(data[at : at + _CHUNK]) for at in range(0, len(data), _CHUNK)]
+            checked = [self._check(data[start : start + _CHUNK]) for start in range(0, len(data), _CHUNK)]
             if self._ptars:
                 handler = self._ptars.get_for_message(self._plain["Batch"].DESCRIPTOR)
                 return self._root.decode(handler.list_to_record_batch(checked).column(0).values)
@@ -100,7 +109,8 @@ class _Columns:
     def encode(self, values: pa.Array) -> Sequence[bytes]:
         values = unpacked(values, self.type)
         require(not values.null_count, f"{self._name} is null")
-        plain, message = self._root.encode(values), self._plain["M0"]
+        plain = self._root.encode(values)
+        message = self._plain["M0"]
         if self._ptars and self._is_packed and plain.type.num_fields:
             handler = self._ptars.get_for_message(message.DESCRIPTOR)
             return list(handler.record_batch_to_array(pa.RecordBatch.from_struct_array(plain)).to_pylist())
@@ -108,7 +118,7 @@ class _Columns:
 
 
 def _classes(*files: FileDescriptorProto) -> dict[str, Any]:
-    """The classes of the last file's messages. It may use all the others."""
+    """Returns the classes of the last file's messages. It may use all the others."""
     pool: Any = descriptor_pool.DescriptorPool()
     files[-1].dependency[:] = [file.name for file in files[:-1]]
     for file in files:
@@ -121,65 +131,81 @@ def _as_dict(message: Any) -> dict[str, Any]:
     row = {}
     for field, value in message.ListFields():
         if field.message_type:
-            value = [_as_dict(each) for each in value] if is_repeated(field) else _as_dict(value)
+            value = [_as_dict(child) for child in value] if is_repeated(field) else _as_dict(value)
         row[field.name] = value
     return row
 
 
 def schema_for(arrow_type: pa.DataType, name: str) -> Schema:
-    """Every field can be null. For that, a list or a map is inside a message of its own, unless it is not nullable."""
+    """Returns a schema for a struct.
+
+    Every field can be null. For that, a list or a map is inside a message of its own, unless it is not nullable.
+    """
     if not pa.types.is_struct(arrow_type):
         raise InvalidSchemaError(f"a Protobuf record is a message, so it needs a struct, not {arrow_type}")
-    messages: dict[str, str] = {}
+    source = _SourceText()
+    source.define(re.sub(r"\W|^(?=\d)", "_", name, flags=re.ASCII), arrow_type.fields)
+    schema = Schema(SchemaType.PROTOBUF, source.text())
+    load(schema, for_records=True)  # refuses, for example, a map whose keys are floats
+    return schema
 
-    def define(name: str, fields: Sequence[pa.Field]) -> str:
-        messages[name] = ""  # takes its place: records use the first message
+
+class _SourceText:
+    """Writes a .proto file with the messages for Arrow types."""
+
+    def __init__(self) -> None:
+        self._bodies: dict[str, str] = {}  # by the name of the message
+
+    def text(self) -> str:
+        messages = "".join(f"\nmessage {name} {{\n{body}}}\n" for name, body in self._bodies.items())
+        paths = [name.lower().replace(".", "/") for name in TIMES if name in messages]
+        imports = "".join(f'import "{path}.proto";\n' for path in paths)
+        return f'syntax = "proto3";\n{imports}{messages}'
+
+    def define(self, name: str, fields: Sequence[pa.Field]) -> str:
+        """Adds a message, and returns the name by which fields refer to it."""
+        self._bodies[name] = ""  # takes its place: records use the first message
         for number, field in enumerate(fields, 1):
             if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", field.name):
                 raise InvalidSchemaError(f"Protobuf allows only letters, digits and _ in names; rename {field.name!r}")
-            messages[name] += f"  {declare(field)} {field.name} = {number};\n"
+            self._bodies[name] += f"  {self._labeled_type(field)} {field.name} = {number};\n"
         return f".{name}"
 
-    def declare(field: pa.Field) -> str:
+    def _labeled_type(self, field: pa.Field) -> str:
         kind = field.type
         if field.nullable:
-            return f"optional {single(kind, field.name)}"
+            return f"optional {self._type_name(kind, field.name)}"
         if pa.types.is_map(kind):
-            return f"map<{single(kind.key_type, field.name)}, {single(kind.item_type, field.name)}>"
+            return f"map<{self._type_name(kind.key_type, field.name)}, {self._type_name(kind.item_type, field.name)}>"
         if isinstance(kind, LISTS):
-            return f"repeated {single(kind.value_type, field.name)}"
-        return single(kind, field.name)
+            return f"repeated {self._type_name(kind.value_type, field.name)}"
+        return self._type_name(kind, field.name)
 
-    def single(kind: pa.DataType, column: str) -> str:
+    def _type_name(self, kind: pa.DataType, column: str) -> str:
+        """Returns the Protobuf type of a single value, and defines a message for it if it needs one."""
         if kind in (pa.uuid(), pa.json_()):
             return "string"
         if pa.types.is_dictionary(kind):
-            return single(kind.value_type, column)
+            return self._type_name(kind.value_type, column)
         if pa.types.is_struct(kind):
-            return define(f"{column.title()}_{len(messages)}", kind.fields)
+            return self.define(f"{column.title()}_{len(self._bodies)}", kind.fields)
         if isinstance(kind, LISTS) or pa.types.is_map(kind):
-            return define(f"KlammList{len(messages)}", [pa.field(column, kind, nullable=False)])
+            return self.define(f"KlammList{len(self._bodies)}", [pa.field(column, kind, nullable=False)])
         if pa.types.is_decimal(kind) and kind.scale >= 0:
-            return define(f"KlammDecimal{kind.precision}_{kind.scale}", [pa.field("value", "string", False)])
+            name = f"KlammDecimal{kind.precision}_{kind.scale}"
+            return self.define(name, [pa.field("value", "string", nullable=False)])
         if pa.types.is_integer(kind):
             return re.sub("8|16", "32", str(kind))
         if pa.types.is_floating(kind):
             return "double" if kind == pa.float64() else "float"
-        for own, own_type in OWN_TYPES.items():
+        for name, own_type in OWN_TYPES.items():
             if family(own_type) == family(kind):
-                return define(own, [pa.field("value", f"int{own_type.bit_width}", nullable=False)])
+                return self.define(name, [pa.field("value", f"int{own_type.bit_width}", nullable=False)])
         names = {"null": "string", "string": "string", "binary": "bytes", "bool": "bool"}
-        names |= {family(time[0]): f".{full_name}" for full_name, time in TIMES.items()}
+        names |= {family(time.type): f".{full_name}" for full_name, time in TIMES.items()}
         if family(kind) not in names:
             raise InvalidSchemaError(f"Protobuf has no type for {column}, which is {kind}; cast it")
         return names[family(kind)]
-
-    define(re.sub(r"\W|^(?=\d)", "_", name, flags=re.ASCII), arrow_type.fields)
-    body = "".join(f"\nmessage {name} {{\n{fields}}}\n" for name, fields in messages.items())
-    imports = "".join(f'import "{each.lower().replace(".", "/")}.proto";\n' for each in TIMES if each in body)
-    schema = Schema(SchemaType.PROTOBUF, f'syntax = "proto3";\n{imports}{body}')
-    load(schema, for_records=True)  # refuses, for example, a map whose keys are floats
-    return schema
 
 
 def schema_of_message(message_class: Any) -> tuple[Schema, Sequence[int]]:

@@ -21,10 +21,19 @@ from ...schemas.schema import InvalidRecordError, InvalidSchemaError
 from . import NUMBER
 from .casts import cast, fields_of, has_repeated_keys, lists_of, require, unpacked
 
+
+class TimeType(NamedTuple):
+    """The Arrow type for one of Protobuf's messages for time, and the range that the message allows."""
+
+    type: pa.DataType
+    seconds_min: int
+    seconds_max: int
+
+
 FIELDS_MAX: Final = 5_000  # of all structs together: a few messages that use each other can expand to millions
-TIMES: Final = {  # the type, and the least and greatest seconds
-    "google.protobuf.Timestamp": (pa.timestamp("us", "UTC"), -62_135_596_800, 253_402_300_799),
-    "google.protobuf.Duration": (pa.duration("us"), -315_576_000_000, 315_576_000_000),
+TIMES: Final = {
+    "google.protobuf.Timestamp": TimeType(pa.timestamp("us", "UTC"), -62_135_596_800, 253_402_300_799),
+    "google.protobuf.Duration": TimeType(pa.duration("us"), -315_576_000_000, 315_576_000_000),
 }
 # Protobuf has no types for these. `schema_for` defines a message with one field for each, which is known by its name.
 OWN_TYPES: Final = {
@@ -38,7 +47,7 @@ _JSON: Final = ("google.protobuf.Struct", "google.protobuf.Value", "google.proto
 
 
 class Conversion(NamedTuple):
-    """Between the arrays of a column's `type` and those of the plain schema. Nulls stay nulls."""
+    """Converts between the arrays of a column's `type` and those of the plain schema. Nulls stay nulls."""
 
     type: pa.DataType
     plain: pa.DataType
@@ -51,13 +60,19 @@ class Builder:
 
     def __init__(self, depth: int) -> None:
         self.file = FileDescriptorProto(name="(plain)", package="klamm_plain")
-        self._depth, self._field_count = depth, 0
+        self._depth = depth
+        self._field_count = 0
 
     def struct(self, message: Any, path: str, outer: tuple[Any, ...]) -> Conversion:
-        """:raises OverflowError: at this depth, there are more than `FIELDS_MAX` fields"""
+        """Adds a message to the plain schema, and returns its conversion.
+
+        :raises OverflowError: at this depth, there are more than `FIELDS_MAX` fields
+        """
         plain = self.file.message_type.add(name=f"M{len(self.file.message_type)}")
-        extensions = sorted(message.file.pool.FindAllExtensions(message), key=lambda each: each.number)
-        fields = {each.full_name if each.is_extension else each.name: each for each in (*message.fields, *extensions)}
+        extensions = sorted(message.file.pool.FindAllExtensions(message), key=lambda extension: extension.number)
+        fields = {
+            field.full_name if field.is_extension else field.name: field for field in (*message.fields, *extensions)
+        }
         self._field_count += len(fields)
         if self._field_count > FIELDS_MAX:
             raise OverflowError
@@ -66,8 +81,7 @@ class Builder:
             plain.oneof_decl.add(name=f"o{index}")
         parts = {}
         for name, field in fields.items():
-            label = "LABEL_" + ("REPEATED" if is_repeated(field) else "REQUIRED" if is_required(field) else "OPTIONAL")
-            added = plain.field.add(name=f"f{field.number}", number=field.number, label=label, type=field.type)
+            added = plain.field.add(name=f"f{field.number}", number=field.number, label=_label(field), type=field.type)
             if field.containing_oneof in oneofs:
                 added.oneof_index = oneofs.index(field.containing_oneof)
             if is_packed(field):
@@ -77,6 +91,7 @@ class Builder:
         return _struct(message, fields, parts, path)
 
     def _single(self, field: Any, plain: Any, path: str, outer: tuple[Any, ...]) -> Conversion:
+        """Returns the conversion for one value of a field, and sets the type of its copy in the plain schema."""
         if field.enum_type:
             plain.type = Field.TYPE_INT32
             return _enum(field.enum_type, path)
@@ -93,26 +108,48 @@ class Builder:
         plain.type_name = f"M{len(self.file.message_type)}"
         struct = self.struct(message, path, outer)
         if message.full_name in TIMES:
-            return _time(struct, *TIMES[message.full_name], path)
-        wrapper = len(message.fields) == 1 and _WRAPPER.fullmatch(message.full_name)
-        if wrapper and wrapper[1]:
-            decimal = pa.decimal128 if int(wrapper[1]) <= 38 else pa.decimal256
-            return _wrapper(struct, decimal(int(wrapper[1]), int(wrapper[2])), path)
-        return _wrapper(struct, OWN_TYPES.get(message.full_name), path) if wrapper else struct
+            return _time(struct, TIMES[message.full_name], path)
+
+        wrapper = _WRAPPER.fullmatch(message.full_name)
+        if wrapper is None or len(message.fields) != 1:
+            return struct
+        precision, scale = wrapper.groups()
+        if precision:
+            decimal = pa.decimal128 if int(precision) <= 38 else pa.decimal256
+            return _wrapper(struct, decimal(int(precision), int(scale)), path)
+        return _wrapper(struct, OWN_TYPES.get(message.full_name), path)
+
+
+def _label(field: Any) -> str:
+    if is_repeated(field):
+        return "LABEL_REPEATED"
+    return "LABEL_REQUIRED" if is_required(field) else "LABEL_OPTIONAL"
+
+
+def _empty_struct(path: str) -> Conversion:
+    """Returns the conversion for a message without fields, whose column is true where the message is present."""
+    plain_type = pa.struct([])
+
+    def decode(plain: pa.Array) -> pa.Array:
+        return pc.if_else(plain.is_valid(), True, None)
+
+    def encode(values: pa.Array) -> pa.Array:
+        if values.type != plain_type:
+            flags = cast(values, pa.bool_(), path)
+            require(pc.all(flags, min_count=0).as_py(), f"{path} must be true or null")
+        return pc.if_else(values.is_valid(), pa.scalar({}, plain_type), None)
+
+    return Conversion(pa.bool_(), plain_type, decode, encode)
 
 
 def _struct(message: Any, fields: dict[str, Any], parts: dict[str, Conversion], path: str) -> Conversion:
-    plain_type = pa.struct({f"f{field.number}": parts[name].plain for name, field in fields.items()})
+    """Returns the conversion for a message, given the descriptor and the conversion of each field."""
     if not fields:
-
-        def encode_empty(values: pa.Array) -> pa.Array:
-            if values.type != plain_type:
-                require(pc.all(cast(values, pa.bool_(), path), min_count=0).as_py(), f"{path} must be true or null")
-            return pc.if_else(values.is_valid(), pa.scalar({}, plain_type), None)
-
-        return Conversion(pa.bool_(), plain_type, lambda plain: pc.if_else(plain.is_valid(), True, None), encode_empty)
+        return _empty_struct(path)
+    plain_type = pa.struct({f"f{field.number}": parts[name].plain for name, field in fields.items()})
     typed = [pa.field(name, parts[name].type, metadata={NUMBER: str(field.number)}) for name, field in fields.items()]
     is_entry = message.GetOptions().map_entry
+    # These fields cannot be null: if one is absent, it has its default.
     implicit = {name for name, field in fields.items() if is_entry or not field.has_presence}
 
     def decode(plain: pa.Array) -> pa.Array:
@@ -126,7 +163,8 @@ def _struct(message: Any, fields: dict[str, Any], parts: dict[str, Conversion], 
         return pa.StructArray.from_arrays(arrays, fields=typed, mask=plain.is_null() if plain.null_count else None)
 
     def encode(values: pa.Array) -> pa.Array:
-        given, arrays = fields_of(values, fields, path), {}
+        given = fields_of(values, fields, path)
+        arrays = {}
         for name, field in fields.items():
             child = unpacked(given.get(name, pa.nulls(len(values))), parts[name].type)
             if child.null_count > values.null_count:
@@ -154,8 +192,8 @@ def _repeated(item: Conversion, path: str, is_mapping: bool) -> Conversion:
     def decode(plain: pa.Array) -> pa.Array:
         items = item.decode(plain.values)
         lists = pa.ListArray.from_arrays(plain.offsets, items)
-        if is_mapping and has_repeated_keys(lists, items.field(0)):  # the last one counts
-            return pa.array([list({each[0].as_py(): each[1] for each in row.values}.items()) for row in lists], kind)
+        if is_mapping and has_repeated_keys(lists, items.field(0)):
+            return pa.array([_last_entries(row.values) for row in lists], kind)
         return pa.MapArray.from_arrays(plain.offsets, *items.flatten()) if is_mapping else lists
 
     def encode(values: pa.Array) -> pa.Array:
@@ -165,6 +203,12 @@ def _repeated(item: Conversion, path: str, is_mapping: bool) -> Conversion:
         return pa.ListArray.from_arrays(lists.offsets, item.encode(items))
 
     return Conversion(kind, pa.list_(item.plain), decode, encode)
+
+
+def _last_entries(entries: pa.StructArray) -> list[tuple[Any, pa.Scalar]]:
+    """Returns the keys and values of one map. If a key occurs twice, its last value counts."""
+    keys, values = entries.flatten()
+    return list(dict(zip(keys.to_pylist(), values, strict=True)).items())
 
 
 def _enum(enum: Any, path: str) -> Conversion:
@@ -177,10 +221,10 @@ def _enum(enum: Any, path: str) -> Conversion:
 
     def encode(values: pa.Array) -> pa.Array:
         if not pa.types.is_integer(values.type):
-            values = _each(number_of, cast(values, pa.string(), path), pa.int64())
+            values = _map_distinct(number_of, cast(values, pa.string(), path), pa.int64())
         return cast(values, pa.int32(), path)
 
-    return Conversion(pa.string(), pa.int32(), lambda plain: _each(name_of, plain, pa.string()), encode)
+    return Conversion(pa.string(), pa.int32(), lambda plain: _map_distinct(name_of, plain, pa.string()), encode)
 
 
 def _json(message: Any, path: str) -> Conversion:
@@ -198,18 +242,21 @@ def _json(message: Any, path: str) -> Conversion:
     return Conversion(
         pa.string(),
         pa.binary(),
-        lambda plain: _each(to_text, plain, pa.string()),
-        lambda values: _each(from_text, cast(values, pa.string(), path), pa.binary()),
+        lambda plain: _map_distinct(to_text, plain, pa.string()),
+        lambda values: _map_distinct(from_text, cast(values, pa.string(), path), pa.binary()),
     )
 
 
-def _time(struct: Conversion, kind: pa.DataType, least: int, greatest: int, path: str) -> Conversion:
+def _time(struct: Conversion, time: TimeType, path: str) -> Conversion:
+    """Returns the conversion between microseconds and a message with seconds and nanos."""
+    kind = time.type
+
     def check(values: pa.Array, low: int, high: int) -> None:
         require(not pc.or_(pc.less(values, low), pc.greater(values, high)).true_count, f"{path} is out of range")
 
     def decode(plain: pa.Array) -> pa.Array:
         seconds, nanos = struct.decode(plain).flatten()
-        check(seconds, least, greatest)
+        check(seconds, time.seconds_min, time.seconds_max)
         check(nanos, -999_999_999, 999_999_999)
         return pc.add(pc.multiply(seconds, 1_000_000), pc.divide(nanos, 1000)).cast(kind)
 
@@ -217,8 +264,9 @@ def _time(struct: Conversion, kind: pa.DataType, least: int, greatest: int, path
         micros = cast(values, kind, path).cast(pa.int64())
         seconds = pc.divide(micros, 1_000_000)
         if pa.types.is_timestamp(kind):  # its nanos are never negative
-            seconds = pc.subtract(seconds, pc.less(micros, pc.multiply(seconds, 1_000_000)).cast(pa.int64()))
-        check(seconds, least, greatest)
+            was_rounded_up = pc.less(micros, pc.multiply(seconds, 1_000_000))
+            seconds = pc.if_else(was_rounded_up, pc.subtract(seconds, 1), seconds)
+        check(seconds, time.seconds_min, time.seconds_max)
         nanos = pc.multiply(pc.subtract(micros, pc.multiply(seconds, 1_000_000)), 1000)
         return struct.encode(pa.StructArray.from_arrays([seconds, nanos], struct.type.names, mask=values.is_null()))
 
@@ -226,7 +274,7 @@ def _time(struct: Conversion, kind: pa.DataType, least: int, greatest: int, path
 
 
 def _wrapper(struct: Conversion, kind: pa.DataType | None, path: str) -> Conversion:
-    """A message that stands for its only field, or for that field as a `kind`."""
+    """Returns the conversion for a message that stands for its only field, or for that field as a `kind`."""
     inner = struct.type[0]
 
     def decode(plain: pa.Array) -> pa.Array:
@@ -248,7 +296,7 @@ def _default(kind: pa.DataType) -> pa.Scalar:
     return pa.scalar("" if kind in (pa.string(), pa.binary()) else 0).cast(kind)
 
 
-def _each(convert: Callable[[Any], Any], values: pa.Array, kind: pa.DataType) -> pa.Array:
+def _map_distinct(convert: Callable[[Any], Any], values: pa.Array, kind: pa.DataType) -> pa.Array:
     """Calls `convert` once for each distinct value."""
     distinct = values.dictionary_encode()
     return pa.array(map(convert, distinct.dictionary.to_pylist()), kind).take(distinct.indices)

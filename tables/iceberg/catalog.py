@@ -40,7 +40,7 @@ def open_catalog(where: str | os.PathLike[str] | Catalog) -> Catalog:
 
 
 def may_pass(error: Exception) -> bool:
-    """True for a failure of the catalog, the storage or the registry after which another attempt can succeed."""
+    """Returns True for a failure of the catalog, the storage or the registry that another attempt may overcome."""
     passing = (OSError, DBAPIError, exceptions.RESTError, exceptions.CommitFailedException, RegistryUnavailableError)
     return isinstance(error, passing) and not isinstance(error, _REFUSALS)
 
@@ -60,7 +60,7 @@ class FolderCatalog(SqlCatalog):  # type: ignore[misc]
         self.create_namespace_if_not_exists(NAMESPACE, {"location": self._url})
 
     def load_table(self, identifier: Any) -> Table:
-        """Also updates the version hint, by which DuckDB and polars read a table from its path.
+        """Loads a table, and updates the version hint, by which DuckDB and polars read a table from its path.
 
         It looks at the catalog again after it has written the hint, so a slow process never leaves an older one.
         """
@@ -73,12 +73,14 @@ class FolderCatalog(SqlCatalog):  # type: ignore[misc]
             if not table.metadata_location.startswith(f"{self._url}/"):  # it would write to the original's files
                 raise SinkError(f"the folder was moved or copied, but its table is still at {table.location()}")
             newest = Path(table.metadata_location.removeprefix("file://"))
-            hint, text = newest.with_name("version-hint.text"), newest.name.removesuffix(".metadata.json").encode()
+            hint = newest.with_name("version-hint.text")
+            text = newest.name.removesuffix(".metadata.json").encode()
             if hint.exists() and hint.read_bytes() == text:
                 return table
-            with _DurableFile(new := hint.with_name(f"{file_id(table)}.hint"), "w") as file:
+            unfinished = hint.with_name(f"{file_id(table)}.hint")
+            with _DurableFile(unfinished, "w") as file:
                 file.write(text)
-            new.replace(hint)
+            unfinished.replace(hint)
 
 
 def file_id(table: Table) -> uuid.UUID:
@@ -88,14 +90,16 @@ def file_id(table: Table) -> uuid.UUID:
 
 def file_mark(table: Table) -> str:
     """Returns a part of the table's UUID. Only a file with it in its name is known to be from a sink of this table."""
-    return str(table.metadata.table_uuid)[19:]
+    *_, clock_sequence, node = str(table.metadata.table_uuid).split("-")  # its last 8 bytes
+    return f"{clock_sequence}-{node}"
 
 
 class DurableFileIO(PyArrowFileIO):  # type: ignore[misc]
     """Syncs each new file. SQLite syncs a commit, so after a power failure it could name files that are empty."""
 
     def new_output(self, location: str) -> Any:
-        output, path = super().new_output(location), Path(location.removeprefix("file://"))
+        output = super().new_output(location)
+        path = Path(location.removeprefix("file://"))
         path.parent.mkdir(parents=True, exist_ok=True)
         output.create = lambda overwrite=False: io.BufferedWriter(_DurableFile(path, "w" if overwrite else "x"))
         return output
@@ -106,6 +110,7 @@ class _DurableFile(io.FileIO):
         if not self.closed:
             os.fsync(self.fileno())
             if os.name == "posix":
-                os.fsync(folder := os.open(Path(str(self.name)).parent, os.O_RDONLY))
+                folder = os.open(Path(str(self.name)).parent, os.O_RDONLY)
+                os.fsync(folder)
                 os.close(folder)
         super().close()

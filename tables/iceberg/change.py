@@ -28,7 +28,7 @@ _ATTEMPTS: Final = 10
 
 
 def commit(table: Table, prepare: Callable[[Change], bool]) -> bool:
-    """Reloads the table, and commits what `prepare` stages, unless that returns False. Returns the same.
+    """Reloads the table, and commits what `prepare` stages, unless that returns False. Returns True if it committed.
 
     If another writer was faster, it starts again. After any error the commit may or may not have happened.
     """
@@ -50,17 +50,22 @@ class Change(Transaction):  # type: ignore[misc]
 
     def __init__(self, table: Table) -> None:
         super().__init__(table)
-        self._staged, self._applied = table.metadata, 0
+        self._staged = table.metadata
+        self._applied = 0
 
     @property
     def table_metadata(self) -> Any:
-        """pyiceberg copies all snapshots on each access, which would take most of a commit's time."""
+        """The metadata with the staged updates.
+
+        It is cached, because pyiceberg copies all snapshots on each access, which would take most of a commit's time.
+        """
         if self._applied < len(self._updates):
             self._staged = update_table_metadata(self._table.metadata, self._updates)
             self._applied = len(self._updates)
         return self._staged
 
     def files(self) -> list[FileScanTask]:
+        """Returns the table's data files, each with the delete files that apply to it."""
         return list(self._scan().plan_files())
 
     def read(self, tasks: Sequence[FileScanTask], *columns: str) -> pa.Table:
@@ -96,7 +101,12 @@ class Change(Transaction):  # type: ignore[misc]
         producer.commit()
 
     def send(self) -> None:
-        table, before = self._table, self._table.metadata
+        """Asks the catalog once to accept the staged updates.
+
+        :raises CommitFailedException: another writer was faster
+        """
+        table = self._table
+        before = self._table.metadata
         requirements = (*self._requirements, AssertTableUUID(uuid=before.table_uuid))
         response = table.catalog.commit_table(table, requirements, self._updates)
         table.refresh()  # in a folder, this also writes the version hint

@@ -26,14 +26,20 @@ def storable(rows: pa.RecordBatch, values: pa.BinaryArray, prefix: str) -> pa.Ta
         return fitted(pa.table(rows), pa.schema([]))
     except pa.ArrowInvalid as error:
         if half := len(rows) // 2:
-            parts = [storable(rows[part], values[part], prefix) for part in (slice(half), slice(half, None))]
+            parts = [storable(rows[:half], values[:half], prefix), storable(rows[half:], values[half:], prefix)]
         else:
-            row = {f"{prefix}error": [f"Iceberg cannot store the record: {error}"], f"{prefix}value": values}
-            for name in (prefix + each for each in ("partition", "offset", "timestamp", "key", "headers", "deleted")):
-                with suppress(pa.ArrowInvalid):
-                    row[name] = _fitted(rows[name], None)
-            parts = [fitted(pa.table(rows[:0]), pa.schema([])), pa.table(row)]
+            empty = fitted(pa.table(rows[:0]), pa.schema([]))  # adds the columns that the bad row lacks
+            parts = [empty, _bad_row(rows, values, prefix, error)]
         return pa.concat_tables(parts, promote_options="default")
+
+
+def _bad_row(row: pa.RecordBatch, value: pa.BinaryArray, prefix: str, error: Exception) -> pa.Table:
+    """Returns a row with the error, the value's bytes, and those of the sink's own columns that Iceberg can store."""
+    columns = {f"{prefix}error": [f"Iceberg cannot store the record: {error}"], f"{prefix}value": value}
+    for name in ("partition", "offset", "timestamp", "key", "headers", "deleted"):
+        with suppress(pa.ArrowInvalid):
+            columns[prefix + name] = _fitted(row[prefix + name], None)
+    return pa.table(columns)
 
 
 def fitted(rows: pa.Table, columns: pa.Schema) -> pa.Table:
@@ -45,6 +51,10 @@ def fitted(rows: pa.Table, columns: pa.Schema) -> pa.Table:
 
 
 def _fitted(values: pa.Array, column: pa.DataType | None) -> pa.Array:
+    """Converts values for a column of the given type, or for a new column if that is None.
+
+    :raises _ConflictError: they need another column
+    """
     kind = values.type
     if not pa.types.is_nested(kind):
         return _fitted_primitive(values, _LARGE.get(column, column))
@@ -96,24 +106,27 @@ def _fitted_primitive(values: pa.Array, column: pa.DataType | None) -> pa.Array:
 
 
 def _converted(values: pa.Array) -> pa.Array:
-    """:raises pa.ArrowInvalid: a value is out of range"""
-    kind, types = values.type, pa.types
-    if types.is_timestamp(kind) or types.is_date(kind):
-        micros = values.cast(
-            options=pc.CastOptions(pa.timestamp("us", getattr(kind, "tz", None) and "UTC"), allow_time_truncate=True)
-        )
-        if any(end not in _MICROSECONDS for end in pc.min_max(micros.cast(pa.int64())).as_py().values() if end):
+    """Converts scalars to the nearest type that Iceberg has.
+
+    :raises pa.ArrowInvalid: a value is out of range
+    """
+    kind = values.type
+    if pa.types.is_timestamp(kind) or pa.types.is_date(kind):
+        timezone = "UTC" if getattr(kind, "tz", None) else None
+        micros = values.cast(options=pc.CastOptions(pa.timestamp("us", timezone), allow_time_truncate=True))
+        extremes = pc.min_max(micros.cast(pa.int64())).as_py().values()
+        if any(extreme is not None and extreme not in _MICROSECONDS for extreme in extremes):
             raise pa.ArrowInvalid("a time is outside the years 1 to 9999")
-        return values.cast(pa.date32()) if types.is_date(kind) else micros
-    if types.is_time(kind):
+        return values.cast(pa.date32()) if pa.types.is_date(kind) else micros
+    if pa.types.is_time(kind):
         return values.cast(options=pc.CastOptions(pa.time64("us"), allow_time_truncate=True))
-    if types.is_duration(kind):
+    if pa.types.is_duration(kind):
         return values.cast(options=pc.CastOptions(pa.duration("us"), allow_time_truncate=True)).cast(pa.int64())
-    if types.is_integer(kind) and kind not in (pa.int32(), pa.int64()):
+    if pa.types.is_integer(kind) and kind not in (pa.int32(), pa.int64()):
         return values.cast(pa.decimal128(20, 0) if kind == pa.uint64() else pa.int64())
-    if types.is_decimal(kind):
+    if pa.types.is_decimal(kind):
         return values.cast(pa.string() if kind.precision > 38 else pa.decimal128(kind.precision, kind.scale))
-    return values.cast(pa.string() if types.is_null(kind) else _LARGE.get(kind, kind))
+    return values.cast(pa.string() if pa.types.is_null(kind) else _LARGE.get(kind, kind))
 
 
 def _name_of(kind: pa.DataType) -> str:

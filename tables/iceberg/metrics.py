@@ -22,7 +22,7 @@ class Progress:
     topic: str
     table: str
     records: int = 0
-    """Those that it has committed, including the bad ones."""
+    """The records that it has committed, including the bad ones."""
     bad_records: int = 0
     commits: int = 0
     refused_commits: int = 0
@@ -48,7 +48,7 @@ class Progress:
 
     @contextmanager
     def served_at(self, where: int | str) -> Iterator[None]:
-        """`where` is HOST:PORT, or a port of the loopback interface."""
+        """Serves the metrics at `where`, which is HOST:PORT, or a port of the loopback interface."""
         listener = HttpListener(self)
         try:
             wanted = parse_address(f"127.0.0.1:{where}" if str(where).isdecimal() else str(where))

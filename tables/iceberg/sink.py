@@ -92,34 +92,62 @@ def sink(
         raise KafkaConfigurationError("the prefix must be a word such as kafka_, without a dot, a hyphen or a space")
     name = table or re.sub(r"\W", "_", topic)
     progress = Progress(topic, name if "." in name else f"{NAMESPACE}.{name}")
-    decoding = {"schema": schema, "timezone": timezone, "prefix": _OWN, "on_error": "keep"}
-    running = Sink(Connection(**arguments), progress, stop or threading.Event(), prefix, decoding)
-    running.every_s, running.upkeep, running.skip_missing = every_s, upkeep, skip_missing
+    running = Sink(
+        Connection(**arguments),
+        progress,
+        stop or threading.Event(),
+        new_decoder=partial(Decoder, topic, schema=schema, timezone=timezone, prefix=_OWN, on_error="keep"),
+        prefix=prefix,
+        every_s=every_s,
+        upkeep=upkeep,
+        skip_missing=skip_missing,
+    )
     with nullcontext() if metrics is None else progress.served_at(metrics):
         running.run(catalog, upsert, until_end)
     return progress
 
 
 class Sink(ConsumerRebalanceListener):
-    """The state of one call of `sink`."""
+    """The state of one call of `sink`, which describes the options.
 
-    every_s: float
-    upkeep: bool
-    skip_missing: bool
+    :param new_decoder: makes a `Decoder` for the topic from a registry and a sample
+    """
 
-    def __init__(self, connection: Connection, progress: Progress, stop: threading.Event, prefix: str, decoding: Any):
-        self._connection, self._progress, self._stop = connection, progress, stop
-        self._topic, self._prefix, self._decoding = progress.topic, prefix, decoding
+    def __init__(
+        self,
+        connection: Connection,
+        progress: Progress,
+        stop: threading.Event,
+        *,
+        new_decoder: Callable[..., Decoder],
+        prefix: str,
+        every_s: float,
+        upkeep: bool,
+        skip_missing: bool,
+    ) -> None:
+        self._connection = connection
+        self._progress = progress
+        self._stop = stop
+        self._topic = progress.topic
+        self._prefix = prefix
+        self._new_decoder = new_decoder
+        self._every_s = every_s
+        self._upkeep = upkeep
+        self._skip_missing = skip_missing
+
         self._decoder: Decoder | None = None
         self._errors: SinkTable | None = None
         # The batches are exactly the records from `_begun` to `_reached`, which have the same partitions.
         self._batches: list[pa.RecordBatch] = []
         self._begun: dict[int, int] = {}
         self._reached: dict[int, int] = {}
-        self._bytes, self._due_s = 0, 0.0
-        self._must_rewind, self._is_running = True, False
+        self._bytes = 0
+        self._due_s = 0.0
+        self._must_rewind = True
+        self._is_running = False
 
     def run(self, catalog: str | os.PathLike[str] | Catalog, upsert: bool | None, until_end: bool) -> None:
+        """Opens the table, and copies records until the sink is stopped or, with `until_end`, has copied all."""
         with self._connection.source() as self._source:
             names = partitions_of(self._source, [self._topic], [])
             self._topic_id = self._source.topic_id(self._topic)
@@ -129,33 +157,46 @@ class Sink(ConsumerRebalanceListener):
         group = f"klamm-sink-{self._progress.table}-{self._table.iceberg.metadata.table_uuid.hex[-8:]}"
         logger.info("Writing %s to %s, in the group %s", self._topic, self._table.iceberg.location(), group)
         with self._connection.source(group_id=group) as self._source:
-            ends = self._source.end_offsets(names) if until_end else {}
-            self._source.assign(names) if until_end else self._source.subscribe([self._topic], listener=self)
-            attempts = _ATTEMPTS_UNTIL_END if until_end else math.inf
-            self._due_s, self._is_running = time.monotonic() + self.every_s, True
+            if until_end:
+                ends = self._source.end_offsets(names)
+                self._source.assign(names)
+            else:
+                ends = None
+                self._source.subscribe([self._topic], listener=self)
+            self._due_s = time.monotonic() + self._every_s
+            self._is_running = True
             try:
-                while not self._stop.is_set():
-                    if until_end and all(self._reached.get(name.partition, -1) >= end for name, end in ends.items()):
-                        self._retrying(self._commit, attempts)
-                        if not self._must_rewind:
-                            return
-                    self._retrying(self._step, attempts)
-                self._retrying(self._commit, _FEW_ATTEMPTS)
+                self._copy(ends)
             finally:
                 self._is_running = False
 
+    def _copy(self, ends: Mapping[TopicPartition, int] | None) -> None:
+        """Reads and commits until the sink is stopped, or the table has all records before `ends`."""
+        attempts = math.inf if ends is None else _ATTEMPTS_UNTIL_END
+        while not self._stop.is_set():
+            if ends is not None and self._has_reached(ends):
+                self._retrying(self._commit, attempts)
+                if not self._must_rewind:
+                    return
+            self._retrying(self._step, attempts)
+        self._retrying(self._commit, _FEW_ATTEMPTS)
+
+    def _has_reached(self, ends: Mapping[TopicPartition, int]) -> bool:
+        return all(self._reached.get(name.partition, -1) >= end for name, end in ends.items())
+
     def _open(self, catalog: str | os.PathLike[str] | Catalog, names: list[TopicPartition]) -> None:
-        Decoder(self._topic, None, **self._decoding)  # refuses a wrong option now, and not at the first commit
+        self._new_decoder(registry=None)  # refuses a wrong option now, and not at the first commit
         self._catalog = open_catalog(catalog)
         self._table = self._table_named(self._progress.table, self._upsert)
         if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
             starts = self._source.beginning_offsets(names)
-            self._table.commit(None, {}, {name.partition: at for name, at in starts.items()})
+            self._table.commit(None, {}, {name.partition: offset for name, offset in starts.items()})
 
     def _table_named(self, name: str, upsert: bool) -> SinkTable:
         return SinkTable(self._catalog, name, self._topic, self._topic_id, upsert=upsert, prefix=self._prefix)
 
     def _retrying(self, action: Callable[[], None], attempts: float) -> None:
+        """Calls `action`, and repeats it with growing pauses after failures that may pass."""
         for attempt in count(1):
             try:
                 action()
@@ -163,8 +204,9 @@ class Sink(ConsumerRebalanceListener):
                 self._progress.failures += 1
                 is_ours = isinstance(error, KafkaError | RegistryError | InvalidSchemaError)
                 problem = str(error) if is_ours else f"{self._progress.table}: {type(error).__name__}: {error}"
-                passes = error.retriable if isinstance(error, KafkaError) else may_pass(error)
-                if not passes or attempt >= (_FEW_ATTEMPTS if self._stop.is_set() else attempts):
+                is_retriable = error.retriable if isinstance(error, KafkaError) else may_pass(error)
+                attempts_max = _FEW_ATTEMPTS if self._stop.is_set() else attempts
+                if not is_retriable or attempt >= attempts_max:
                     if is_ours:
                         raise
                     raise SinkError(problem) from error
@@ -187,19 +229,21 @@ class Sink(ConsumerRebalanceListener):
             self._source.seek(name, 0)
 
     def _step(self) -> None:
+        """Commits if that is due, and then polls once."""
         if self._must_rewind or self._bytes >= COMMIT_BYTES or time.monotonic() >= self._due_s:
             self._commit()
         if self._must_rewind:
             self._rewind()
         try:
-            batch = self._source.poll_batch(min(_POLL_MS, 1000 * self.every_s))
+            batch = self._source.poll_batch(min(_POLL_MS, 1000 * self._every_s))
             if not self._must_rewind:
                 self._reached = {name.partition: self._source.position(name) for name in self._names(self._reached)}
                 if batch is not None:
                     self._batches.append(batch)
                     self._bytes += batch.nbytes
         except Exception as error:
-            was_placed, self._must_rewind = not self._must_rewind, True
+            was_placed = not self._must_rewind
+            self._must_rewind = True
             if not isinstance(error, OffsetOutOfRangeError):
                 raise
             starts = self._source.beginning_offsets(self._names(self._reached)).items()
@@ -208,83 +252,122 @@ class Sink(ConsumerRebalanceListener):
 
     def _rewind(self) -> None:
         """Goes on from the table's offsets. A partition that is newer than the table begins at 0."""
-        names, stored = sorted(self._source.assignment()), self._table.offsets()
-        starts, ends = self._source.beginning_offsets(names), self._source.end_offsets(names)
-        begun, reached = {}, {}
+        names = sorted(self._source.assignment())
+        stored = self._table.offsets()
+        starts = self._source.beginning_offsets(names)
+        ends = self._source.end_offsets(names)
+        begun = {}
+        reached = {}
         for name in names:
-            at = begun[name.partition] = stored.get(name.partition, 0)
-            if at > ends[name]:
+            offset = stored.get(name.partition, 0)
+            begun[name.partition] = offset
+            if offset > ends[name]:
                 raise SinkError(
-                    f"the table is at offset {at} of {name}, which ends at {ends[name]}; choose another table"
+                    f"the table is at offset {offset} of {name}, which ends at {ends[name]}; choose another table"
                 )
-            if at < starts[name]:
-                missing = f"offsets {at} to {starts[name] - 1} of {name} were deleted before they reached the table"
-                if not self.skip_missing:
+            if offset < starts[name]:
+                missing = f"offsets {offset} to {starts[name] - 1} of {name} were deleted before they reached the table"
+                if not self._skip_missing:
                     raise SinkError(f"{missing}; to go on without them, use --skip-missing (skip_missing=True)")
                 logger.warning("Going on although %s", missing)
-            reached[name.partition] = max(at, starts[name])
+            reached[name.partition] = max(offset, starts[name])
             self._source.seek(name, reached[name.partition])
-        self._begun, self._reached, self._must_rewind = begun, reached, False
+        self._begun = begun
+        self._reached = reached
+        self._must_rewind = False
         self._report(stored)
 
     def _commit(self) -> None:
+        """Commits what was read, checks that the table agrees with this sink, and does the upkeep."""
         if self._source.topic_id(self._topic) != self._topic_id:
             raise SinkError(f"{self._topic} was deleted and created again; choose another table")
-        if moved := {partition: at for partition, at in self._reached.items() if at != self._begun[partition]}:
-            raw = pa.concat_batches(self._batches) if self._batches else None
-            rows, bad = (None, 0) if raw is None else self._rows_of(raw)
-            if self._table.commit(rows, self._begun, moved):
-                self._progress.commits += 1
-                self._progress.records += len(raw or ())
-                self._progress.bad_records += bad
-                logger.info("Committed %d records%s", len(raw or ()), f", {bad} of them bad" if bad else "")
-            else:
-                logger.info("Another sink was faster; going on from the table's offsets")
-                self._progress.refused_commits += 1
-            self._begun, self._batches, self._bytes = self._reached, [], 0
+        if moved := {
+            partition: offset for partition, offset in self._reached.items() if offset != self._begun[partition]
+        }:
+            self._commit_batches(moved)
         stored = self._table.offsets()  # they differ after a refusal, and after a rollback even of an idle partition
-        if any(stored.get(partition, 0) != at for partition, at in self._begun.items()):
-            self._begun, self._reached, self._must_rewind = {}, {}, True
+        if any(stored.get(partition, 0) != offset for partition, offset in self._begun.items()):
+            self._begun = {}
+            self._reached = {}
+            self._must_rewind = True
         self._report(stored)
-        if self.upkeep and 0 in self._begun:
-            try:
-                for table in filter(None, (self._table, self._errors)):
-                    table.maintain()
-            except Exception as error:  # noqa: BLE001 - the records are more important
-                self._progress.failures += 1
-                logger.warning("The upkeep has failed, and is tried again later: %s: %s", type(error).__name__, error)
-        self._due_s = time.monotonic() + self.every_s
+        if self._upkeep and 0 in self._begun:  # of several sinks, the one with partition 0 does it
+            self._maintain()
+        self._due_s = time.monotonic() + self._every_s
+
+    def _commit_batches(self, moved: Mapping[int, int]) -> None:
+        """Offers the batches and the new offsets to the table. The batches are dropped even if the table refuses."""
+        record_count = sum(len(batch) for batch in self._batches)
+        rows = None
+        bad_count = 0
+        if self._batches:
+            rows, bad_count = self._rows_of(pa.concat_batches(self._batches))
+        if self._table.commit(rows, self._begun, moved):
+            self._progress.commits += 1
+            self._progress.records += record_count
+            self._progress.bad_records += bad_count
+            logger.info("Committed %d records%s", record_count, f", {bad_count} of them bad" if bad_count else "")
+        else:
+            logger.info("Another sink was faster; going on from the table's offsets")
+            self._progress.refused_commits += 1
+        self._begun = self._reached
+        self._batches = []
+        self._bytes = 0
+
+    def _maintain(self) -> None:
+        try:
+            self._table.maintain()
+            if self._errors is not None:
+                self._errors.maintain()
+        except Exception as error:  # noqa: BLE001 - the records are more important
+            self._progress.failures += 1
+            logger.warning("The upkeep has failed, and is tried again later: %s: %s", type(error).__name__, error)
 
     def _rows_of(self, raw: pa.RecordBatch) -> tuple[pa.Table, int]:
         """Returns the rows for the table, and how many records are bad. For upserts, it stores those first."""
-        prefix, error = self._prefix, f"{self._prefix}error"
-        decoder = self._decoder.extended_for(raw) if self._decoder else self._new_decoder(raw)
-        rows = storable(decoder.decode(raw).rename_columns(self._columns_of(decoder)), raw["_value"], prefix)
-        why = rows[error]
+        decoder = self._decoder.extended_for(raw) if self._decoder else self._first_decoder(raw)
+        decoded = decoder.decode(raw).rename_columns(self._columns_of(decoder))
+        rows = storable(decoded, raw["_value"], self._prefix)
+
+        error_column = f"{self._prefix}error"
+        problems = rows[error_column]  # a message for each bad row, and null for each good one
         if _has_fields(decoder):  # otherwise it gets another chance
             self._decoder = decoder
         elif self._table.has_fields():
-            why = pc.coalesce(why, pc.if_else(raw["_value"].is_valid(), _NOT_DECODED, None))
+            problems = pc.coalesce(problems, pc.if_else(raw["_value"].is_valid(), _NOT_DECODED, None))
         if self._upsert:
-            why = pc.coalesce(why, pc.if_else(raw["_key"].is_null(), "an upsert needs a key", None))
-        rows, bad = rows.set_column(rows.column_names.index(error), error, why), len(why) - why.null_count
-        if not self._upsert:
-            return rows, bad
-        if bad:
-            columns = {prefix + name[1:]: raw[name] for name in raw.column_names}
-            columns |= {name: rows[name] for name in (f"{prefix}timestamp", error)}
-            self._errors = self._errors or self._table_named(f"{self._progress.table}_errors", upsert=False)
-            self._errors.commit(pa.table(columns).filter(why.is_valid()), {}, {})
-        return rows.append_column(f"{prefix}raw_key", raw["_key"]).filter(why.is_null()).drop_columns(error), bad
+            problems = pc.coalesce(problems, pc.if_else(raw["_key"].is_null(), "an upsert needs a key", None))
+        rows = rows.set_column(rows.column_names.index(error_column), error_column, problems)
+        bad_count = len(problems) - problems.null_count
 
-    def _new_decoder(self, sample: pa.RecordBatch) -> Decoder:
-        new = partial(Decoder, self._topic, self._connection.registry(), **self._decoding)
-        if not _has_fields(decoder := new(sample=sample)) and self._table.has_fields():  # most of the sample is bad
-            return new(sample=sample.filter(pc.match_substring_regex(sample["_value"], r"^\s*\{")))
+        if self._upsert:
+            if bad_count:
+                self._store_bad_records(raw, rows, is_bad=problems.is_valid())
+            rows = rows.append_column(f"{self._prefix}raw_key", raw["_key"])
+            rows = rows.filter(problems.is_null()).drop_columns(error_column)
+        return rows, bad_count
+
+    def _store_bad_records(self, raw: pa.RecordBatch, rows: pa.Table, is_bad: pa.ChunkedArray) -> None:
+        """Commits the bad records, undecoded and with their errors, to a table of their own."""
+        columns = {self._prefix + name.removeprefix("_"): raw[name] for name in raw.column_names}
+        columns |= {name: rows[name] for name in (f"{self._prefix}timestamp", f"{self._prefix}error")}
+        if self._errors is None:
+            self._errors = self._table_named(f"{self._progress.table}_errors", upsert=False)
+        self._errors.commit(pa.table(columns).filter(is_bad), {}, {})
+
+    def _first_decoder(self, sample: pa.RecordBatch) -> Decoder:
+        registry = self._connection.registry()
+        decoder = self._new_decoder(registry, sample=sample)
+        if not _has_fields(decoder) and self._table.has_fields():  # most of the sample is bad
+            looks_like_object = pc.match_substring_regex(sample["_value"], r"^\s*\{")
+            return self._new_decoder(registry, sample=sample.filter(looks_like_object))
         return decoder
 
     def _columns_of(self, decoder: Decoder) -> list[str]:
-        """A field with the name of one of the sink's own columns gets a suffix, as in `_key_field`."""
+        """Returns the table's names for the decoder's columns.
+
+        A field with the name of one of the sink's own columns gets a suffix, as in `_key_field`.
+        """
         names = decoder.schema.names
         own = {name: name.replace(_OWN, self._prefix) for name in names if name.startswith(_OWN)}
         taken = {*own.values(), f"{self._prefix}raw_key", f"{self._prefix}timestamp_day"}

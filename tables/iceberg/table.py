@@ -25,7 +25,7 @@ from pyiceberg.types import IntegerType, LongType, NestedField, TimestamptzType
 from . import SinkError
 from .change import Change, commit
 from .columns import fitted
-from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep
+from .upkeep import ARROW_BYTES, OFFSETS, SNAPSHOTS_KEPT, Upkeep, has_offsets
 
 _OFFSET: Final = "klamm.offset."
 _PROPERTIES: Final = {
@@ -40,7 +40,10 @@ class SinkTable:
     """Opens the table `name`, or creates it. An offset is that of the next record that the table lacks."""
 
     def __init__(self, catalog: Catalog, name: str, topic: str, topic_id: str, *, upsert: bool, prefix: str = "_"):
-        self._name, self._topic_id, self._upsert, self._prefix = name, topic_id, upsert, prefix
+        self._name = name
+        self._topic_id = topic_id
+        self._upsert = upsert
+        self._prefix = prefix
         self._settings = {
             "klamm.topic": topic,
             "klamm.topic-id": topic_id,
@@ -55,13 +58,22 @@ class SinkTable:
     def _open(self, catalog: Catalog) -> Any:
         with suppress(NoSuchTableError):
             return catalog.load_table(self._name)
-        kinds = {"partition": IntegerType(), "offset": LongType(), "timestamp": TimestamptzType()}
-        fields = [NestedField(number, self._prefix + name, kinds[name]) for number, name in enumerate(kinds, 1)]
-        days = [] if self._upsert else [PartitionField(3, 1000, DayTransform(), f"{self._prefix}timestamp_day")]
-        if not catalog.namespace_exists(namespace := Catalog.namespace_from(self._name)):
+        timestamp = NestedField(3, self._column("timestamp"), TimestamptzType())
+        schema = Schema(
+            NestedField(1, self._column("partition"), IntegerType()),
+            NestedField(2, self._column("offset"), LongType()),
+            timestamp,
+        )
+        day = PartitionField(
+            source_id=timestamp.field_id, field_id=1000, transform=DayTransform(), name=self._column("timestamp_day")
+        )
+        partition_spec = PartitionSpec() if self._upsert else PartitionSpec(day)
+
+        namespace = Catalog.namespace_from(self._name)
+        if not catalog.namespace_exists(namespace):
             catalog.create_namespace_if_not_exists(namespace)
         return catalog.create_table_if_not_exists(
-            self._name, Schema(*fields), partition_spec=PartitionSpec(*days), properties=_PROPERTIES
+            self._name, schema, partition_spec=partition_spec, properties=_PROPERTIES
         )
 
     def offsets(self) -> dict[int, int]:
@@ -72,21 +84,28 @@ class SinkTable:
         self.iceberg.refresh()
         return self._offsets()
 
-    def _offsets(self) -> dict[int, int]:
-        metadata = self.iceberg.metadata
+    def _check_settings(self) -> None:
         for key, wanted in self._settings.items():
-            if (found := metadata.properties.get(key, wanted)) != wanted:
-                why = "the topic was deleted and created again, or is in another cluster: " * key.endswith("-id")
-                raise SinkError(f"{why}{self._name} has {key}={found}, and this sink {wanted}; choose another table")
+            stored = self.iceberg.metadata.properties.get(key, wanted)
+            if stored != wanted:
+                problem = f"{self._name} has {key}={stored}, and this sink {wanted}; choose another table"
+                if key == "klamm.topic-id":
+                    problem = f"the topic was deleted and created again, or is in another cluster: {problem}"
+                raise SinkError(problem)
+
+    def _offsets(self) -> dict[int, int]:
+        """Returns the offsets of the newest snapshot that has any, or else those in the table's properties."""
+        self._check_settings()
+        metadata = self.iceberg.metadata
         oldest = 0
         for snapshot in ancestors_of(metadata.current_snapshot(), metadata):
-            if snapshot.summary and snapshot.summary[OFFSETS]:
-                return {int(partition): at for partition, at in json.loads(snapshot.summary[OFFSETS]).items()}
+            if has_offsets(snapshot):
+                return {int(partition): offset for partition, offset in json.loads(snapshot.summary[OFFSETS]).items()}
             oldest = snapshot.sequence_number
-        if any(each.sequence_number > oldest and each.summary and each.summary[OFFSETS] for each in metadata.snapshots):
+        if any(snapshot.sequence_number > oldest and has_offsets(snapshot) for snapshot in metadata.snapshots):
             raise SinkError(f"{self._name} was rolled back to a snapshot without offsets; choose one that a sink wrote")
-        stored = {key: at for key, at in metadata.properties.items() if key.startswith(_OFFSET)}
-        return {int(key.rpartition(".")[2]): int(at) for key, at in stored.items()}
+        stored = {key: offset for key, offset in metadata.properties.items() if key.startswith(_OFFSET)}
+        return {int(key.rpartition(".")[2]): int(offset) for key, offset in stored.items()}
 
     def commit(self, rows: pa.Table | None, begun: Mapping[int, int], reached: Mapping[int, int]) -> bool:
         """Adds rows, and moves the offsets of the partitions in `reached` there. It can be repeated after any error.
@@ -98,7 +117,8 @@ class SinkTable:
         if rows is not None and self._upsert:
             keys = pa.table({"key": self._keys(rows), "row": pa.arange(0, len(rows))})
             last = keys.group_by("key").aggregate([("row", "max")]).sort_by("row_max")
-            changed_keys, rows = last["key"].combine_chunks(), rows.take(last["row_max"])
+            changed_keys = last["key"].combine_chunks()
+            rows = rows.take(last["row_max"])
             rows = rows.filter(pc.invert(rows[self._column("deleted")])).drop_columns(self._column("deleted"))
         written: dict[object, list[Any]] = {}
 
@@ -106,29 +126,39 @@ class SinkTable:
             before = self._offsets()
             if any(before.get(partition, 0) != begun.get(partition, 0) for partition in reached):
                 return False
-            after, files, size = {**before, **reached}, [], {}
+            after = {**before, **reached}
+            files = []
+            size = {}
             if rows is not None and len(rows):
                 placed = fitted(rows, schema_to_pyarrow(self.iceberg.schema()))
                 change.update_schema().union_by_name(placed.schema).commit()
                 # Another attempt can use the same files, unless their columns have got other ids.
                 layout = (change.table_metadata.schema().model_dump_json(), self.iceberg.metadata.default_spec_id)
-                files = written[layout] = written.get(layout) or change.write(placed)
+                files = written.get(layout) or change.write(placed)
+                written[layout] = files
                 size = {ARROW_BYTES: str(placed.nbytes)}
             if changed_keys is not None and self._column("raw_key") in self.iceberg.schema().column_names:
                 self._remove(change, changed_keys, self._summary(before))
             change.add(files, self._summary(after) | size)
-            stored = {f"{_OFFSET}{self._topic_id}.{partition}": str(at) for partition, at in after.items()}
-            if undone := [key for key in self.iceberg.properties if key.startswith(_OFFSET) and key not in stored]:
-                change.remove_properties(*undone)
-            change.set_properties(stored | self._settings)
+            self._stage_properties(change, after)
             return True
 
-        return commit(self.iceberg, prepare) or reached.items() <= self._offsets().items()
+        if commit(self.iceberg, prepare):
+            return True
+        return reached.items() <= self._offsets().items()  # an earlier attempt may have succeeded unnoticed
+
+    def _stage_properties(self, change: Change, offsets: Mapping[int, int]) -> None:
+        """Stages the offsets and settings as properties, and removes the offsets that a rollback has undone."""
+        stored = {f"{_OFFSET}{self._topic_id}.{partition}": str(offset) for partition, offset in offsets.items()}
+        if undone := [key for key in self.iceberg.properties if key.startswith(_OFFSET) and key not in stored]:
+            change.remove_properties(*undone)
+        change.set_properties(stored | self._settings)
 
     def _remove(self, change: Change, keys: pa.Array, summary: Mapping[str, str]) -> None:
         """Rewrites the files with these keys. pyiceberg's `delete` is slow for many keys."""
         columns = self._column("partition"), self._column("raw_key")
-        old, new = [], []
+        old = []
+        new = []
         for task in change.files():
             is_changed = pc.is_in(self._keys(change.read([task], *columns)), keys)
             if pc.any(is_changed).as_py():
@@ -138,7 +168,10 @@ class SinkTable:
             change.replace(old, new, summary, same_rows=False)
 
     def _keys(self, rows: pa.Table) -> pa.ChunkedArray:
-        """As for compaction, a key is its bytes within one partition. Records of two partitions have no order."""
+        """Returns the partition and the key of each row, joined as bytes.
+
+        As for compaction, a key is its bytes within one partition. Records of two partitions have no order.
+        """
         partitions = rows[self._column("partition")].cast(pa.string()).cast(pa.binary())
         return pc.binary_join_element_wise(partitions, rows[self._column("raw_key")].cast(pa.binary()), b":")
 
@@ -149,7 +182,7 @@ class SinkTable:
         return {OFFSETS: json.dumps(offsets, separators=(",", ":"))}
 
     def has_fields(self) -> bool:
-        """True if the table has columns for the fields of values."""
+        """Returns True if the table has columns for the fields of values."""
         return not all(name.startswith(self._prefix) for name in self.iceberg.schema().as_arrow().names)
 
     def maintain(self) -> None:

@@ -47,10 +47,14 @@ class _SameRefs(NamedTuple):
 
 
 class Upkeep:
-    """It is safe beside other writers and other upkeep. `summary` returns the offsets of the table as last loaded."""
+    """Maintains one table. It is safe beside other writers and other upkeep.
+
+    :param summary: returns a snapshot's summary with the offsets of the table as it was last loaded
+    """
 
     def __init__(self, table: Table, summary: Callable[[], Mapping[str, str]]) -> None:
-        self._table, self._summary = table, summary
+        self._table = table
+        self._summary = summary
         self._contents: dict[str, Any] = {}  # of manifest lists and manifests, which never change
         self._next_search_s = 0.0
 
@@ -68,7 +72,8 @@ class Upkeep:
 
     def _compact(self) -> None:
         reader = Change(self._table.refresh())
-        size, by_partition = _bytes_in_memory(self._table), defaultdict(list)
+        size = _bytes_in_memory(self._table)
+        by_partition = defaultdict(list)
         for task in sorted(reader.files(), key=lambda task: task.file.record_count):
             if size(task) < _FILE_BYTES // 2:
                 by_partition[task.file.spec_id, task.file.partition].append(task)
@@ -77,16 +82,18 @@ class Upkeep:
             # A file waits until as many rows have arrived as it has, so that a row is rewritten only a few times.
             while tasks and tasks[-1].file.record_count > sum(task.file.record_count for task in tasks[:-1]):
                 tasks.pop()
-            groups += [group for group in ListPacker(_FILE_BYTES, 1, False).pack(tasks, size) if len(group) > 1]
+            packer = ListPacker(target_weight=_FILE_BYTES, lookback=1, largest_bin_first=False)
+            groups += [group for group in packer.pack(tasks, size) if len(group) > 1]
         old = [task for group in groups for task in group]
         new = [file for group in groups for file in reader.write(reader.read(group))]
 
         def prepare(change: Change) -> bool:
             same_columns = self._table.schema() == reader.table_metadata.schema()
             same_spec = self._table.spec() == reader.table_metadata.spec()
-            if unchanged := same_columns and same_spec and _states(old) <= _states(change.files()):
-                change.replace(old, new, self._summary(), same_rows=True)
-            return bool(unchanged)
+            if not (same_columns and same_spec and _states(old) <= _states(change.files())):
+                return False
+            change.replace(old, new, self._summary(), same_rows=True)
+            return True
 
         if old:
             commit(self._table, prepare)
@@ -104,28 +111,35 @@ class Upkeep:
                 ]
                 is_checked_here = isinstance(self._table.catalog, MetastoreCatalog)
                 change._requirements += (_SameRefs(metadata.refs),) if is_checked_here else tuple(same)
-                change._updates += (RemoveSnapshotsUpdate(snapshot_ids=[each.snapshot_id for each in expired]),)
+                change._updates += (RemoveSnapshotsUpdate(snapshot_ids=[snapshot.snapshot_id for snapshot in expired]),)
             return True
 
         commit(self._table, prepare)
         if self._may_delete():
-            candidates, used = self._files_of(expired), self._files_of(self._table.snapshots())
+            candidates = self._files_of(expired)
+            used = self._files_of(self._table.snapshots())
             self._contents = {path: content for path, content in self._contents.items() if _name(path) in used}
             self._delete(path for name, path in candidates.items() if name not in used)
 
     def _delete_orphans(self) -> None:
         """Deletes what killed sinks and refused commits have left."""
-        file_io, old = PyArrowFileIO(self._table.io.properties), []
-        scheme, host, folder = file_io.parse_location(location := self._table.location().rstrip("/"))
+        file_io = PyArrowFileIO(self._table.io.properties)
+        location = self._table.location().rstrip("/")
+        scheme, host, folder = file_io.parse_location(location)
+        old = []
         for part in ("data", "metadata"):
             selector = FileSelector(f"{folder}/{part}", allow_not_found=True, recursive=True)
-            found = file_io.fs_by_scheme(scheme, host).get_file_info(selector)
-            old += [each.path for each in found if each.is_file and each.mtime.timestamp() < time.time() - 3 * _DAY_S]
+            entries = file_io.fs_by_scheme(scheme, host).get_file_info(selector)
+            cutoff_s = time.time() - 3 * _DAY_S
+            old += [entry.path for entry in entries if entry.is_file and entry.mtime.timestamp() < cutoff_s]
         used = self._files_of(self._table.refresh().snapshots())
         self._delete(location + path.removeprefix(folder) for path in old if _name(path) not in used)
 
     def _may_delete(self) -> bool:
-        """Iceberg's own tools keep to this property too. It is for tables that share files."""
+        """Returns False if `gc.enabled` is off, which Iceberg's own tools respect too.
+
+        It is for tables that share files.
+        """
         return bool(self._table.properties.get("gc.enabled", "true").lower() == "true")
 
     def _delete(self, paths: Iterable[str]) -> None:
@@ -137,12 +151,13 @@ class Upkeep:
 
     def _files_of(self, snapshots: Iterable[Any]) -> dict[str, str]:
         """Returns the paths of all files that the snapshots use, by their names, since paths have several spellings."""
-        contents, paths = self._contents, set()
+        contents = self._contents
+        paths = set()
         manifests: dict[str, Any] = {}
         for snapshot in snapshots:
             if snapshot.manifest_list not in contents:
                 contents[snapshot.manifest_list] = snapshot.manifests(self._table.io)
-            manifests |= {each.manifest_path: each for each in contents[snapshot.manifest_list]}
+            manifests |= {manifest.manifest_path: manifest for manifest in contents[snapshot.manifest_list]}
             paths.add(snapshot.manifest_list)
         for path, manifest in manifests.items():
             if path not in contents:
@@ -151,28 +166,44 @@ class Upkeep:
         return {_name(path): path for path in paths}
 
 
+def has_offsets(snapshot: Any) -> bool:
+    """Returns True if a snapshot's summary has offsets, which shows that a sink wrote it."""
+    return bool(snapshot.summary and snapshot.summary[OFFSETS])
+
+
 def _bytes_in_memory(table: Table) -> Callable[[FileScanTask], int]:
-    """Returns a function that estimates it for a file. Compression makes the size on disk a bad measure."""
-    summaries = [each.summary for each in table.snapshots() if each.summary and each.summary[ARROW_BYTES]]
-    size, rows = (sum(int(each[key] or 0) for each in summaries) for key in (ARROW_BYTES, "added-records"))
+    """Returns a function that estimates a file's size in memory. Compression makes the size on disk a bad measure."""
+    size = 0
+    rows = 0
+    for snapshot in table.snapshots():
+        if snapshot.summary and snapshot.summary[ARROW_BYTES]:
+            size += int(snapshot.summary[ARROW_BYTES])
+            rows += int(snapshot.summary["added-records"] or 0)
     return lambda task: max(task.file.file_size_in_bytes, task.file.record_count * size // max(1, rows))
 
 
 def _expirable(metadata: Any) -> list[Any]:
     """Returns the old snapshots of the main branch and of sinks, except those of tags and of other branches."""
     history = list(ancestors_of(metadata.current_snapshot(), metadata))
-    oldest_kept = history[: max(1, int(metadata.properties.get(SNAPSHOTS_KEPT, 100)))][-1].sequence_number
-    of_main, kept = {each.snapshot_id for each in history}, {ref.snapshot_id for ref in metadata.refs.values()}
+    kept_count = max(1, int(metadata.properties.get(SNAPSHOTS_KEPT, 100)))
+    oldest_kept = history[:kept_count][-1].sequence_number
+    of_main = {snapshot.snapshot_id for snapshot in history}
+    kept = {ref.snapshot_id for ref in metadata.refs.values()}
     for name, ref in metadata.refs.items():
         if name != "main" and ref.snapshot_ref_type == "branch":
-            kept |= {each.snapshot_id for each in ancestors_of(metadata.snapshot_by_id(ref.snapshot_id), metadata)}
-    old = [each for each in metadata.snapshots if each.sequence_number < oldest_kept and each.snapshot_id not in kept]
-    return [each for each in old if each.snapshot_id in of_main or (each.summary and each.summary[OFFSETS])]
+            head = metadata.snapshot_by_id(ref.snapshot_id)
+            kept |= {snapshot.snapshot_id for snapshot in ancestors_of(head, metadata)}
+    old = [
+        snapshot
+        for snapshot in metadata.snapshots
+        if snapshot.sequence_number < oldest_kept and snapshot.snapshot_id not in kept
+    ]
+    return [snapshot for snapshot in old if snapshot.snapshot_id in of_main or has_offsets(snapshot)]
 
 
 def _states(tasks: Iterable[FileScanTask]) -> set[tuple[str, ...]]:
     """Returns each file together with the delete files that apply to it."""
-    return {(task.file.file_path, *sorted(each.file_path for each in task.delete_files)) for task in tasks}
+    return {(task.file.file_path, *sorted(file.file_path for file in task.delete_files)) for task in tasks}
 
 
 def _name(path: str) -> str:

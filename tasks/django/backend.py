@@ -24,7 +24,8 @@ _connections: Final[dict[str, Connection]] = {}
 class KlammBackend(BaseTaskBackend):
     """Keeps each queue of Django in a queue of Klamm. Its `OPTIONS` are the arguments of `Connection`."""
 
-    supports_defer = supports_async_task = True
+    supports_defer = True
+    supports_async_task = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
@@ -36,7 +37,7 @@ class KlammBackend(BaseTaskBackend):
         return bool(apps.is_installed("klamm.tasks.django.results"))
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
-        """Returns when the brokers have stored the task.
+        """Sends a task, and waits until the brokers have stored it.
 
         :raises KafkaError: it may or may not be stored
         """
@@ -44,13 +45,18 @@ class KlammBackend(BaseTaskBackend):
         now = timezone.now()
         result = self._new_result(task, str(uuid.uuid4()), args, kwargs, now)
         self.store(result)  # before the send, so that it cannot overwrite what a worker has stored
-        at = task.run_after.astimezone(UTC) if task.run_after and task.run_after.timestamp() > now.timestamp() else None
-        self.connection.send(task.queue_name, encode(result).encode(), at=at)
+        due_at = None
+        if task.run_after and task.run_after.timestamp() > now.timestamp():
+            due_at = task.run_after.astimezone(UTC)
+        self.connection.send(task.queue_name, encode(result).encode(), at=due_at)
         signals.task_enqueued.send(type(self), task_result=result)
         return result
 
     def get_result(self, result_id: str) -> TaskResult:
-        """:raises TaskResultDoesNotExist: there is no such result, or it was pruned"""
+        """Returns the stored result of a task.
+
+        :raises TaskResultDoesNotExist: there is no such result, or it was pruned
+        """
         if not self.supports_get_result:
             raise NotImplementedError('To store results, add "klamm.tasks.django.results" to INSTALLED_APPS.')
         return apps.get_model("klamm_results.StoredResult").load(self, result_id)
@@ -61,28 +67,47 @@ class KlammBackend(BaseTaskBackend):
             apps.get_model("klamm_results.StoredResult").store(result)
 
     def decode(self, queue: str, message: str | bytes) -> TaskResult:
-        """The reverse of `encode`.
+        """Returns a new result for the task that `encode` has written.
 
         :raises LookupError: the task is unknown. Other errors mean that it is malformed
         """
-        match fields := json.loads(message):
+        fields = json.loads(message)
+        match fields:
             case {"id": str(key), "task": str(path), "args": list(args), "kwargs": dict(kwargs)} if len(key) <= 64:
-                run_after, enqueued_at = parse_time(fields.get("run_after")), parse_time(fields.get("enqueued_at"))
+                run_after = parse_time(fields.get("run_after"))
+                enqueued_at = parse_time(fields.get("enqueued_at"))
                 task = _find_task(path).using(backend=self.alias, queue_name=queue, run_after=run_after, priority=0)
                 return self._new_result(task, key, args, kwargs, enqueued_at)
         raise ValueError("it must be an object with id (up to 64 characters), task, args and kwargs")
 
     def _new_result(self, task: Task, key: str, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
         return TaskResult(
-            task=task, id=key, args=args, kwargs=kwargs, backend=self.alias, status=TaskResultStatus.READY, errors=[],
-            worker_ids=[], enqueued_at=enqueued_at, started_at=None, last_attempted_at=None, finished_at=None,
-        )  # fmt: skip
+            task=task,
+            id=key,
+            args=args,
+            kwargs=kwargs,
+            backend=self.alias,
+            status=TaskResultStatus.READY,
+            errors=[],
+            worker_ids=[],
+            enqueued_at=enqueued_at,
+            started_at=None,
+            last_attempted_at=None,
+            finished_at=None,
+        )
 
 
 def encode(result: TaskResult) -> str:
     """Returns the value of a task's record."""
-    fields = {"task": result.task.module_path, "args": result.args, "kwargs": result.kwargs, "id": result.id}
-    return json.dumps({**fields, "enqueued_at": result.enqueued_at, "run_after": result.task.run_after}, default=str)
+    fields = {
+        "task": result.task.module_path,
+        "args": result.args,
+        "kwargs": result.kwargs,
+        "id": result.id,
+        "enqueued_at": result.enqueued_at,
+        "run_after": result.task.run_after,
+    }
+    return json.dumps(fields, default=str)
 
 
 def parse_time(text: str | None) -> datetime | None:
@@ -104,12 +129,15 @@ def import_tasks() -> None:
 
 
 def _find_task(path: str) -> Task:
-    """Whoever can write a record chooses the path. An import would run any module for them, and `getattr` or
-    `isinstance` could evaluate a lazy object, so this uses none of them.
+    """Returns the task with this path, among the modules that are already imported.
+
+    Whoever can write a record chooses the path. An import would run any module for them, and `getattr` or `isinstance`
+    could evaluate a lazy object, so this uses none of them.
     """
     import_tasks()
-    module, _, name = path.rpartition(".")
-    found = vars(sys.modules[module]).get(name) if sys.modules.get(module) else None
-    if not issubclass(type(found), Task):
+    module_name, _, name = path.rpartition(".")
+    module = sys.modules.get(module_name)
+    task = vars(module).get(name) if module else None
+    if not issubclass(type(task), Task):
         raise LookupError(f"unknown task {path!r}; define or import it in the tasks.py of an installed app")
-    return found
+    return task

@@ -2,4 +2,5 @@ from django.apps import AppConfig
 
 
 class ResultsConfig(AppConfig):
-    name, label = "klamm.tasks.django.results", "klamm_results"
+    name = "klamm.tasks.django.results"
+    label = "klamm_results"

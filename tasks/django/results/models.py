@@ -24,22 +24,36 @@ class StoredResult(models.Model):
 
     @classmethod
     def store(cls, result: TaskResult) -> None:
+        """Writes a result, and replaces its earlier state."""
         data = {name: getattr(result, name) for name in (*_TIMES, "status", "worker_ids", "_return_value")}
-        data |= {"errors": [*map(asdict, result.errors)], "queue": result.task.queue_name, "message": encode(result)}
+        data["errors"] = [asdict(error) for error in result.errors]
+        data["queue"] = result.task.queue_name
+        data["message"] = encode(result)
         now = timezone.now()
-        cls(result.id, max(now, result.task.run_after or now), json.dumps(data, default=str)).save()
+        used_at = max(now, result.task.run_after or now)
+        cls(id=result.id, used_at=used_at, data=json.dumps(data, default=str)).save()
 
     @classmethod
     def load(cls, backend: KlammBackend, result_id: str) -> TaskResult:
-        if (row := cls.objects.filter(id=result_id).first()) is None:
+        """Reads the latest state of a result.
+
+        :raises TaskResultDoesNotExist: there is no such result, or it was pruned
+        """
+        row = cls.objects.filter(id=result_id).first()
+        if row is None:
             raise TaskResultDoesNotExist(result_id)
         data = json.loads(row.data)
         result = backend.decode(data.pop("queue"), data.pop("message"))
-        data |= {"status": TaskResultStatus(data["status"]), "errors": [TaskError(**each) for each in data["errors"]]}
-        update(result, **data | {name: parse_time(data[name]) for name in _TIMES})
+        data["status"] = TaskResultStatus(data["status"])
+        data["errors"] = [TaskError(**fields) for fields in data["errors"]]
+        for name in _TIMES:
+            data[name] = parse_time(data[name])
+        update(result, **data)
         return result
 
     @classmethod
     def prune(cls, days: float) -> int:
         """Deletes the results that have not changed for this long since they were due, and returns their number."""
-        return int(cls.objects.filter(used_at__lt=timezone.now() - timedelta(days=days)).delete()[0])
+        oldest_kept = timezone.now() - timedelta(days=days)
+        count, _ = cls.objects.filter(used_at__lt=oldest_kept).delete()
+        return int(count)

@@ -31,9 +31,12 @@ class Command(BaseCommand):
             raise CommandError("--threads and --processes must be at least 1")
         with ExitStack() as stack:
             for number in (signal.SIGINT, signal.SIGTERM):
-                stack.callback(signal.signal, number, signal.signal(number, self._stop))
+                previous_handler = signal.signal(number, self._stop)
+                stack.callback(signal.signal, number, previous_handler)
             if processes > 1:
-                options = [f"--backend={backend}", f"--threads={threads}", "--skip-checks", *["--burst"] * burst]
+                options = [f"--backend={backend}", f"--threads={threads}", "--skip-checks"]
+                if burst:
+                    options.append("--burst")
                 return self._supervise(processes, ["manage.py", "klamm_worker", *options, "--", *queues])
             try:
                 self._work(Worker(backend, queues, stack), threads, burst)
@@ -46,6 +49,8 @@ class Command(BaseCommand):
             signal.signal(number, signal.SIG_DFL)  # a second Ctrl-C ends the process at once
 
     def _work(self, worker: Worker, threads: int, burst: bool) -> None:
+        """Runs tasks until a signal comes, a thread or the parent process ends, or with `burst` no task is left."""
+
         def take_jobs(queue: str) -> None:
             for job in worker.consumers[queue]:
                 close_old_connections()  # as before and after a request
@@ -55,28 +60,31 @@ class Command(BaseCommand):
         parent = multiprocessing.parent_process()
         print(f"Running the tasks of: {', '.join(worker.consumers)}", flush=True)
         with ThreadPoolExecutor(threads * len(worker.consumers)) as pool:
-            loops = [pool.submit(take_jobs, queue) for queue in [*worker.consumers] * threads]
+            loops = [pool.submit(take_jobs, queue) for _ in range(threads) for queue in worker.consumers]
             try:
-                while not (self._is_stopping or any(each.done() for each in loops) or (burst and worker.is_idle())):
+                while not self._is_stopping and not any(loop.done() for loop in loops):
+                    if burst and worker.is_idle():
+                        break
                     time.sleep(0.1)
-                    self._is_stopping |= parent is not None and not parent.is_alive()
+                    if parent is not None and not parent.is_alive():
+                        self._is_stopping = True
             finally:
                 for consumer in worker.consumers.values():
                     consumer.stop_taking()
             print("Stopping after the tasks that have begun", flush=True)
-        for each in loops:
-            each.result()
+        for loop in loops:
+            loop.result()
 
     def _supervise(self, count: int, command: list[str]) -> None:
         """Runs the command in child processes. If one dies, all stop, and the service manager starts them again."""
         spawn = multiprocessing.get_context("spawn")  # gRPC and database connections do not survive a fork
         children = [spawn.Process(target=execute_from_command_line, args=(command,)) for _ in range(count)]
-        for each in children:
-            each.start()
-        while None in (codes := [each.exitcode for each in children]):
+        for child in children:
+            child.start()
+        while None in (codes := [child.exitcode for child in children]):
             if self._is_stopping or any(codes):
-                for each in children:
-                    each.terminate()  # only a child that is still starting dies of this
+                for child in children:
+                    child.terminate()  # only a child that is still starting dies of this
             time.sleep(0.1)
         if set(codes) - {0, -signal.SIGTERM}:
             raise CommandError(f"a worker process has failed; the exit codes are {codes}")
